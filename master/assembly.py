@@ -27,7 +27,7 @@ from trimast.master.api.cluster.master_routes import AutopilotRoutes, MasterRout
 from trimast.master.api.cluster.policy_routes import PolicyRoutes
 from trimast.master.api.cluster.pool_routes import PoolRoutes
 from trimast.master.api.cluster.role_routes import RoleRoutes
-from trimast.master.api.cluster.status_routes import StatusRoutes
+from trimast.master.api.cluster.status_routes import Findings, StatusRoutes
 from trimast.master.api.frameworks.framework_routes import FrameworkRoutes
 from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.api.jobs.assembly import build_job_routes
@@ -52,6 +52,9 @@ from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
 from trimast.master.discovery.catalog import AddressReader
+from trimast.master.drills.faults import LeaderFaults
+from trimast.master.drills.metrics import DrillCollector
+from trimast.master.drills.runner import DrillRunner
 from trimast.master.leader_parts import LeaderParts, find_leader_state, start_leader_parts
 from trimast.master.mesos.forwarder import CallForwarder
 from trimast.master.mesos.operator_events import WATCHERS_MAX
@@ -59,6 +62,7 @@ from trimast.master.mesos.routes import MesosEndpoints
 from trimast.master.mesos.scheduler_service import SchedulerService
 from trimast.master.mesos.zookeeper import LeaderPublisher
 from trimast.master.metrics.gauges import QuorumCollector, StateCollector
+from trimast.master.recovery.agent_backups import AgentBackups
 from trimast.master.recovery.archive import CONTENT_DIRECTORY
 from trimast.master.recovery.online_backups import BackupScheduler, BackupSender
 from trimast.master.replica import Replica, configure_gc, start_replica
@@ -70,10 +74,12 @@ from trimast.master.server.partitioned_agents import transfer_when_partitioned
 from trimast.master.server.quorum_signal import QuorumSignal
 from trimast.master.server.replication_settings import persist_members
 from trimast.master.server.running_jobs import RunningJobsService
+from trimast.master.server.service_watch import ServiceWatch
+from trimast.master.server.shared_services import SharedServices
 from trimast.master.server.supervision import Supervision
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import host_in, join_host_port
-from trimast.model.policy import ClusterPolicy
+from trimast.model.policy import ClusterPolicy, split_list
 from trimast.net.grpc.server import new_grpc_server
 from trimast.net.server.http_server import (
     CONNECTIONS_MAX,
@@ -114,13 +120,14 @@ class _Servers(Struct, frozen=True):
 
     grpc_server: grpc.aio.Server
     http: HttpServer
-    zookeeper: ZooKeeperServer
+    shared: SharedServices
+    services: ServiceWatch
     publisher: LeaderPublisher
     replicator: ContentReplicator
     content_quorum: ContentQuorum
     audit_copier: AuditCopier
-    addresses: AddressReader
     files: FileWatch
+    drills: DrillRunner
 
 
 async def run_master(config: MasterConfig, given: Collection[str] = ()) -> None:
@@ -150,19 +157,10 @@ async def run_master(config: MasterConfig, given: Collection[str] = ()) -> None:
     systemd = SystemdNotify()
     servers = _build_servers(config, replica, leader, connections)
 
-    dns = None
     try:
         grpc_port = await replica.access.start_grpc(servers.grpc_server)
         await servers.http.start()
-        if config.dns_port is not None:
-            from trimast.master.discovery.dns_server import dns_server  # The import is slow.
-
-            dns = dns_server(
-                servers.addresses, config.dns_server, replica.prometheus, connections.other // 5
-            )
-            await dns.start(config.host, config.dns_port)
-        if config.zookeeper_port is not None:
-            await servers.zookeeper.start(config.host, config.zookeeper_port)
+        await servers.shared.start()
         await _announce_start(config, replica, connections, grpc_port, servers.http)
         sys.dont_write_bytecode = True  # A lazy import would write on the event loop.
         systemd.ready()
@@ -185,16 +183,16 @@ async def run_master(config: MasterConfig, given: Collection[str] = ()) -> None:
         await replica.replicated_log.stop()
         await servers.grpc_server.stop(STOP_GRACE_S)
         await servers.http.stop()
-        servers.zookeeper.stop()
-        if dns is not None:
-            dns.stop()
+        servers.shared.stop()
     log.info("master_stopped", id=replica.own_id)
 
 
 def _share_connections(config: MasterConfig) -> ConnectionShares:
     """Raise the limit of open files, and divide it between the ports."""
     other_max = 0
-    if config.zookeeper_port is not None or config.dns_port is not None:
+    has_own_ports = config.zookeeper_port is not None or config.dns_port is not None
+    may_share_ports = config.identity or config.shared_zookeeper_port or config.shared_dns_port
+    if has_own_ports or may_share_ports:
         other_max = OTHER_CONNECTIONS_MAX
     return share_open_files(
         raise_open_files_limit(),
@@ -245,9 +243,16 @@ def _build_servers(
     )
     prometheus.register(QuorumCollector(replica.own_id, health))
     app = _new_guarded_application(config, replica, health)
-    QuorumSignal(health, leader.autopilot.find_needs).mount(app)
+    QuorumSignal(health, leader.autopilot.find_needs, replica.registry_log.state).mount(app)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
     uploads = FileRoutes(content, limits, replica.leader_check.directory)
+    zookeeper = ZooKeeperServer(
+        access.users, replica.throttle, prometheus, connections.other * 4 // 5
+    )
+    shared = SharedServices(config, replica, zookeeper, addresses, connections.other // 5)
+    services = ServiceWatch(replica.registry_log.state)
+    prometheus.register(services)
+    drills = _build_drills(config, replica, leader, health)
     _mount_api(
         app,
         config,
@@ -258,13 +263,12 @@ def _build_servers(
         uploads=uploads,
         content_quorum=content_quorum,
         audit_copier=audit_copier,
+        drills=drills,
+        findings=Findings(services, leader.unsent_orders, shared),
     )
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
 
-    zookeeper = ZooKeeperServer(
-        access.users, replica.throttle, prometheus, connections.other * 4 // 5
-    )
     publisher = LeaderPublisher(replica.leader_check, replica.registry_log.state, zookeeper)
     leader.on_epoch.append(publisher.epoch_begun)
     http = HttpServer(
@@ -283,14 +287,29 @@ def _build_servers(
     return _Servers(
         grpc_server=grpc_server,
         http=http,
-        zookeeper=zookeeper,
+        shared=shared,
+        services=services,
         publisher=publisher,
         replicator=replicator,
         content_quorum=content_quorum,
         audit_copier=audit_copier,
-        addresses=addresses,
         files=files,
+        drills=drills,
     )
+
+
+def _build_drills(
+    config: MasterConfig, replica: Replica, leader: LeaderParts, health: MasterHealth
+) -> DrillRunner:
+    faults = LeaderFaults(
+        leader_check=replica.leader_check,
+        changes=replica.leader_changes,
+        supervision=Supervision(config.supervisor, replica.own_id, config.local_dir),
+        raft_log=replica.replicated_log,
+        health=health,
+    )
+    replica.prometheus.register(DrillCollector(replica.registry_log.state, replica.policy.read))
+    return DrillRunner(faults, leader.operator_requests, replica.policy.read)
 
 
 def _add_content_service(
@@ -352,6 +371,7 @@ def _add_link_services(
             registry=replica.registry_log.state,
             decrypt=leader.cipher.decrypt_order,
             key_digest=replica.access.key_digest,
+            unsent=leader.unsent_orders,
         ),
         server,
     )
@@ -372,9 +392,15 @@ def _new_guarded_application(
     app = new_application()
     replica.access.guard(app)
     names = HostNames(config.host, config.host_names, known=partial(_list_host_names, replica))
-    CrossSiteGuard(
+    guard = CrossSiteGuard(
         names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
-    ).mount(app)
+    )
+    guard.mount(app)
+
+    def allow_jsonp(policy: ClusterPolicy) -> None:
+        guard.allow_jsonp((*config.jsonp_origins, *split_list(policy.shared_jsonp_origins)))
+
+    replica.policy.follow(allow_jsonp)
     certificates = partial(_certificate_expiry_times, replica.access, replica.replicated_log)
     add_metrics_route(app, replica.prometheus, certificates, replica.access.on_scrape)
     add_recent_log_route(app)
@@ -384,7 +410,8 @@ def _new_guarded_application(
 
 def _list_host_names(replica: Replica) -> list[str]:
     cluster_names = replica.registry_log.state.access.list_cluster_names()
-    return [*replica.directory.host_names(), *map(host_in, cluster_names)]
+    shared_names = split_list(replica.policy.read().shared_host_names)
+    return [*replica.directory.host_names(), *map(host_in, cluster_names), *shared_names]
 
 
 def _mount_api(
@@ -398,6 +425,8 @@ def _mount_api(
     uploads: FileRoutes,
     content_quorum: ContentQuorum,
     audit_copier: AuditCopier,
+    drills: DrillRunner,
+    findings: Findings,
 ) -> None:
     """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
     access = replica.access
@@ -428,16 +457,9 @@ def _mount_api(
             policy=replica.policy,
             backup_source=leader.backup_source,
             backup_credentials=leader.backup_credentials,
+            findings=findings,
         ),
-        DrillRoutes(
-            cluster=config.cluster,
-            leader_check=leader_check,
-            changes=replica.leader_changes,
-            supervision=Supervision(config.supervisor, replica.own_id, config.local_dir),
-            raft_log=replica.replicated_log,
-            health=health,
-            local_dir=config.local_dir,
-        ),
+        DrillRoutes(config.cluster, drills, replica.policy.read, config.local_dir),
         AgentRoutes(),
         FrameworkRoutes(),
         *build_job_routes(changes, content_quorum.hold, replica.policy.read),
@@ -544,12 +566,20 @@ def _start_background_tasks(
     tasks: list[asyncio.Task[None]] = [
         start_critical_task(transfer_when_partitioned(replica.leader_check, leader.admission)),
         start_critical_task(servers.files.run()),
-        start_critical_task(replica.access.run(replica.leadership.submit, replica.replicated_log)),
+        start_critical_task(
+            replica.access.run(
+                replica.leadership.submit, replica.replicated_log, replica.registry_log.state
+            )
+        ),
         start_critical_task(servers.replicator.run()),
         start_critical_task(servers.content_quorum.run()),
         start_critical_task(servers.audit_copier.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
         start_critical_task(leader.autopilot.run()),
+        start_critical_task(servers.drills.run()),
+        start_critical_task(servers.services.run()),
+        start_critical_task(servers.shared.run()),
+        start_critical_task(_publish_leader(servers)),
         start_critical_task(leader.adoption.run()),
         start_critical_task(leader.pauses.run()),
         start_critical_task(replica.leadership.publish_clock()),
@@ -561,6 +591,10 @@ def _start_background_tasks(
         from trimast.master.server.check_in import keep_checked_in  # It imports `cryptography`.
 
         tasks.append(start_critical_task(keep_checked_in(replica)))
+        agent_backups = AgentBackups(
+            leader.backup_source, replica.directory, lambda: bool(leader.admission.backlog)
+        )
+        tasks.append(start_critical_task(agent_backups.run()))
         epoch_begun = asyncio.Event()
         leader.on_epoch.append(epoch_begun.set)
         persistence = persist_members(config.identity, replica.directory, epoch_begun)
@@ -568,9 +602,12 @@ def _start_background_tasks(
     if config.backup_dir is not None:
         scheduler = BackupScheduler(leader.backup_source, config.backup_dir.absolute())
         tasks.append(start_critical_task(scheduler.run()))
-    if config.zookeeper_port is not None:
-        tasks.append(start_critical_task(servers.publisher.run()))
     return tasks
+
+
+async def _publish_leader(servers: _Servers) -> None:
+    await servers.shared.serves_zookeeper.wait()
+    await servers.publisher.run()
 
 
 def _add_collector(replica: Replica) -> None:

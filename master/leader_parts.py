@@ -29,6 +29,7 @@ from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.pause_detector import PauseDetector
 from trimast.master.server.policy_adoption import PolicyAdoption
 from trimast.master.server.streams import Streams
+from trimast.master.server.unsent_orders import UnsentOrders
 from trimast.master.server.warm_up import count_streams
 from trimast.model.agent_link import Order
 from trimast.process.clock import monotonic_ms, wall_ms
@@ -52,6 +53,7 @@ class LeaderParts(Struct, frozen=True):
     admission: Admission
     deaf_time: DeafTime
     pauses: PauseDetector
+    unsent_orders: UnsentOrders
     cluster: ClusterService
     watch: ClusterWatch
     description: MasterDescription
@@ -76,6 +78,7 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         find_secrets_key=cipher.find_key,
         policy=replica.policy.read,
         find_credentials=backup_credentials.find_options,
+        read_audit_log=access.audit_log.lines_until,
     )
     add_backup_metrics(prometheus, backup_source)
     operator_requests = OperatorRequests()
@@ -142,6 +145,7 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         admission=admission,
         deaf_time=deaf_time,
         pauses=PauseDetector(monotonic_ms),
+        unsent_orders=UnsentOrders(prometheus),
         cluster=cluster,
         watch=watch,
         description=description,

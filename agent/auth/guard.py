@@ -11,15 +11,17 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
+from trimast.agent.auth.backups import KeptBackups
 from trimast.agent.auth.owners import OrderedLaunches, RequestOwners
 from trimast.agent.config import AgentConfig
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.auth.access_log import AccessLog
 from trimast.auth.hash_chain import ChainedFile
-from trimast.auth.identity_directory import write_private
+from trimast.auth.identity_directory import save_cluster_names, write_private
 from trimast.auth.local_users import LocalUsers
 from trimast.model.access import NO_RULES, AccessRules, Grant, Handover, Verb
 from trimast.model.accounts import UnixAccount
+from trimast.model.agent_backups import AGENT_BACKUP_PATH, BACKUPS_DIRECTORY
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
@@ -59,6 +61,7 @@ class AgentAccess:
         self._ordered = OrderedLaunches()
         self._client_calls = ClientCalls(config.user_calls_max)
         self._http: HttpAccess | None = None
+        self._backups = KeptBackups(config.work_dir / BACKUPS_DIRECTORY, config.disk_reserve_bytes)
 
     def guard(
         self,
@@ -84,12 +87,15 @@ class AgentAccess:
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(owners.protect_former_owner)
         app.middlewares.append(self._client_calls.middleware)
+        self._backups.mount(app)
 
     def keep(self, rules: AccessRules) -> None:
         """Apply and store the access rules from the masters."""
         self._rules.keep(rules)
         if self.identity is not None and rules.authorities_pem:
             self.identity.trust(rules.authorities_pem)
+            save_cluster_names(self.identity.directory, rules.cluster_names)
+        self._backups.follow(rules.backup_holders)
         if self._http is not None:
             self._http.close_outdated_connections()
 
@@ -129,6 +135,7 @@ AGENT_ROUTES: Final = Routes(
         ("/(health|ready|version)(/.*)?", "", None),
         # `PeerRoute` checks the caller.
         (f"{PEER_PREFIX}/jobs/[^/]+/(files|checkpoint)", "GET HEAD", None),
+        (f"{AGENT_BACKUP_PATH}/[^/]+", "PUT", Verb.ADMIN),  # Its handler admits only masters.
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
         ("/(exec|attach|stdin|forward)/.*", "", Verb.EXEC),

@@ -755,6 +755,51 @@ tests:
               runbook_url: "docs/guides/runbook.md#trimastexpiryimminent"
   - interval: 1m
     input_series:
+      - {series: 'trimast_master_drill_failed{cluster="c", instance="h1"}', values: "0x4 1x10 0x20"}
+      - {series: 'trimast_master_drill_overdue{cluster="c", instance="h1"}', values: "0x4 1x10 0x20"}
+      - {series: 'trimast_master_orders_not_sent_total{cluster="c", instance="h1"}', values: "0x4 1x30"}
+      - {series: 'trimast_master_service_instances_missing{cluster="c", instance="h1", name="db", owner="ann"}', values: "1x14 stale"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x35"}
+      - {series: 'trimast_master_leading{cluster="c", instance="h1"}', values: "1x35"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: TrimastDrillFailed}
+      - eval_time: 8m
+        alertname: TrimastDrillFailed
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "A drill of c has failed, and no further one is scheduled."
+              runbook_url: "docs/guides/runbook.md#trimastdrillfailed"
+      - {eval_time: 30m, alertname: TrimastDrillFailed}
+      - {eval_time: 3m, alertname: TrimastDrillOverdue}
+      - eval_time: 8m
+        alertname: TrimastDrillOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "A scheduled drill of c is overdue."
+              runbook_url: "docs/guides/runbook.md#trimastdrilloverdue"
+      - {eval_time: 30m, alertname: TrimastDrillOverdue}
+      - {eval_time: 3m, alertname: TrimastOrdersNotSent}
+      - eval_time: 8m
+        alertname: TrimastOrdersNotSent
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The leader of c cannot send some orders to its agents."
+              runbook_url: "docs/guides/runbook.md#trimastordersnotsent"
+      - {eval_time: 30m, alertname: TrimastOrdersNotSent}
+      - {eval_time: 3m, alertname: TrimastServiceLacksInstances}
+      - eval_time: 8m
+        alertname: TrimastServiceLacksInstances
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, name: db, owner: ann}
+            exp_annotations:
+              summary: "Service db of c has fewer instances than are wanted."
+              runbook_url: "docs/guides/runbook.md#trimastservicelacksinstances"
+      - {eval_time: 30m, alertname: TrimastServiceLacksInstances}
+  - interval: 1m
+    input_series:
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="web", owner="ann", kind="crash_loop"}', values: "1x20"}
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="api", owner="ann", kind="update"}', values: "1x20"}
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="report", owner="ann", kind="cron"}', values: "1x20"}

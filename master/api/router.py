@@ -24,7 +24,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
-from trimast.auth.identity_directory import MASTERS_HEADER
+from trimast.auth.identity_directory import MASTERS_HEADER, NAMES_HEADER
 from trimast.auth.principal import current_user
 from trimast.master.api.changes import Change, ChangeOptions, KeyedLocks, identify_request
 from trimast.master.api.errors import ApiError, NotLeader
@@ -491,6 +491,8 @@ class Router:
         headers = {INDEX_HEADER: str(_index_of(body)), LOG_INDEX_HEADER: str(log_index)}
         if declared.permission is not None:
             headers[MASTERS_HEADER] = self._describe_masters(log_index)
+            if names := self._registry.access.rules.cluster_names:
+                headers[NAMES_HEADER] = " ".join(names)
         return web.Response(body=body, content_type="application/json", headers=headers)
 
     async def _change(

@@ -44,11 +44,12 @@ from trimast.master.registry.access.logins import EndLogin, EndSession, ExpireLo
 from trimast.master.registry.access.sign_on import GrantGroup, SignOn
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.agents import RemoveAgent
-from trimast.master.registry.cluster.backups import SetRecoveryKey
+from trimast.master.registry.cluster.backups import SetAuthenticationKey, SetRecoveryKey
 from trimast.master.registry.cluster.policy import SetPolicy
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Entry
 from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.state import RegistryState
 from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.master.server.policy import CurrentPolicy
 from trimast.model.access import Grant, InitialAccess
@@ -214,7 +215,12 @@ class MasterAccess:
         hosts = (self._config.host, *self._config.host_names)
         refresh_certificate(self.identity, seal, access.authorities, hosts)
 
-    async def run(self, submit: Callable[[LeaderEvent], None], applied_log: AppliedLog) -> None:
+    async def run(
+        self,
+        submit: Callable[[LeaderEvent], None],
+        applied_log: AppliedLog,
+        registry: RegistryState,
+    ) -> None:
         """Bootstrap the authority, then renew the certificate and expire logins until cancelled.
 
         Args:
@@ -229,7 +235,7 @@ class MasterAccess:
             tasks.create_task(
                 follow_missed_rotations(self.identity, lambda: self._access().has_authority)
             )
-            await bootstrap_authority(self.identity.directory, self._access, submit)
+            await bootstrap_authority(self.identity.directory, registry, submit)
             tasks.create_task(self._keep_certificate_current())
             tasks.create_task(self._wait_until_caught_up(applied_log))
             tasks.create_task(self._expire_logins(submit))
@@ -554,7 +560,7 @@ RETRY_S = 0.1
 
 
 async def bootstrap_authority(
-    directory: Path, access: Callable[[], AccessState], submit: Callable[[LeaderEvent], None]
+    directory: Path, registry: RegistryState, submit: Callable[[LeaderEvent], None]
 ) -> None:
     """Propose the initial authority until the registry has one.
 
@@ -571,10 +577,23 @@ async def bootstrap_authority(
     command = CreateAuthority(
         initial.authority, initial.identities, admin, initial.tokens, initial.viewers
     )
-    while not access().has_authority:
-        if initial.recovery_recipient:
-            submit(CommandRequested(0, SetRecoveryKey(initial.recovery_recipient), by=admin))
-        submit(CommandRequested(0, command, by=admin))
+    recipient = initial.recovery_recipient
+
+    def lacks_authentication_key() -> bool:
+        is_wanted = bool(initial.authentication_key) and registry.backups.recipient in (
+            "",
+            recipient,
+        )
+        return is_wanted and not registry.agent_backups.find_key(recipient)
+
+    # The authentication key may come last, since every master must first report its version.
+    while not registry.access.has_authority or lacks_authentication_key():
+        if lacks_authentication_key():
+            submit(CommandRequested(0, SetAuthenticationKey(recipient, initial.authentication_key)))
+        if not registry.access.has_authority:
+            if recipient:
+                submit(CommandRequested(0, SetRecoveryKey(recipient), by=admin))
+            submit(CommandRequested(0, command, by=admin))
         await asyncio.sleep(RETRY_S)
     with suppress(OSError):  # The directory may be read-only, as in a container.
         await disk.run((directory / FOUNDING_FILE).unlink)

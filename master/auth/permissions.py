@@ -17,6 +17,7 @@ from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.cluster.autopilot import ConfigureAutopilot
 from trimast.master.registry.cluster.backups import ReleaseHold
+from trimast.master.registry.cluster.drills import AcknowledgeDrill, StartDrill
 from trimast.master.registry.cluster.failovers import BeginDrill
 from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.cluster.policy import SetPolicy
@@ -36,6 +37,7 @@ from trimast.net.server.http_guard import Routes
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, PlanDrain, RestrictAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
     *(ScheduleMaintenance, SetMachineMode, ReleaseHold, ConfigureAutopilot),
+    *(StartDrill, AcknowledgeDrill),
 )
 
 

@@ -122,7 +122,8 @@ class AutopilotDriver:
         The settings come first, since the change ends this leadership. Raises LeadershipLost.
 
         Args:
-            keep_size: Whether the wanted size stays, whatever the new number of voters is.
+            keep_size: Whether the wanted size stays, whatever the new number of voters is. The
+                caller then brings the replacements. Otherwise, spares take the vacant votes.
         """
         for name in change.add:
             if self._log.peer_status(name).is_outdated:
@@ -147,6 +148,8 @@ class AutopilotDriver:
             voters = self._log.membership().configuration.members.keys()
             spares = self._registry.access.master_ids - voters
             change = replace(change, remove=change.remove - spares)
+        if not (keep_size or is_resized):
+            change = self._fill_vacancies(change)
         outcome: ChangeOutcome = await await_callback(partial(self._log.change_members, change))
         if isinstance(outcome, ChangeRefused) and outcome.cause is not ChangeRefusalCause.UNKNOWN:
             size = before.size if is_resized else None
@@ -154,6 +157,25 @@ class AutopilotDriver:
             with suppress(LeadershipLost):
                 await self._commit(undo)
         return outcome
+
+    def _fill_vacancies(self, change: MembershipChange) -> MembershipChange:
+        """Return a change that swaps healthy spares in, so that the tolerance never drops."""
+        record = self._registry.autopilot
+        voters = self._log.membership().configuration.members.keys()
+        wanted = len(voters) - 1 + len(voters) % 2  # An even number tolerates no more failures.
+        if record.is_on:
+            wanted = min(record.size, len(voters))
+        remaining = len((voters - change.remove) | change.add.keys())
+        if remaining >= wanted or self._registry.access.is_locking_out:
+            return change
+        roster = self._read_fleet().roster
+        spares = [
+            name
+            for name in self._pilot.rank_spares()
+            if name in roster and name not in change.add and name not in change.remove
+        ]
+        added = {name: roster[name] for name in spares[: wanted - remaining]}
+        return replace(change, add={**change.add, **added})
 
     def _step(self) -> None:
         record = self._registry.autopilot

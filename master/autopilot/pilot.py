@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from trimast.master.autopilot import policy
 from trimast.master.autopilot.policy import Change, Goal, MasterView, QuorumView, Wait
 from trimast.model.autopilot import (
+    ABSENT,
     Action,
     AutopilotStatus,
     MasterCondition,
@@ -45,7 +46,6 @@ _FORGET_AFTER_LEADING_S: Final = 60.0
 """A master that a follower could not reach gets this long to reach it as the leader."""
 _SPARE_LOST_AFTER_S: Final = 60.0
 """A spare gets this long to restart, or to reach a new leader."""
-_ABSENT: Final = (MasterCondition.UNREACHABLE, MasterCondition.STOPPED)
 
 
 class PilotedLog(Protocol):
@@ -146,6 +146,12 @@ class Autopilot:
     def find_needs(self) -> QuorumNeeds:
         """Return what the quorum needs, as this replica sees it."""
         return policy.find_needs(self._goal, self._observe())
+
+    def rank_spares(self) -> list[str]:
+        """Return the spares that could vote now, best first."""
+        view = self._observe()
+        spares = [spare for spare in view.spares if spare.is_healthy]
+        return policy.rank_spares(view, spares)
 
     def is_handing_over(self) -> bool:
         """Return whether this replica should wait for its swap, after it has announced its stop."""
@@ -277,9 +283,9 @@ def _continue_history(before: MasterView, master: MasterView, elapsed_s: float) 
         duration_s = before.duration_s + elapsed_s
     absent_s = 0.0
     zone = master.zone
-    if master.condition in _ABSENT and before.condition in _ABSENT:
+    if master.condition in ABSENT and before.condition in ABSENT:
         absent_s = before.absent_s + elapsed_s
-    if master.condition in _ABSENT:
+    if master.condition in ABSENT:
         zone = zone or before.zone
     demotions = before.demotions
     # A rolling restart is not flapping, and needs each master as the spare of the next one.

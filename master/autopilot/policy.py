@@ -308,9 +308,13 @@ def _find_failed_voter(view: QuorumView, extra_s: float = 0.0) -> MasterView | N
 
 
 def _rank_spares(view: QuorumView) -> list[str]:
-    """Return the stable spares, each from the zone that has the fewest voters by then."""
+    return rank_spares(view, [spare for spare in view.spares if spare.is_stable()])
+
+
+def rank_spares(view: QuorumView, spares: Sequence[MasterView]) -> list[str]:
+    """Order spares so that each is from the zone that has the fewest voters by then."""
     zones = view.healthy_zones
-    remaining = [spare for spare in view.spares if spare.is_stable()]
+    remaining = list(spares)
     ranked: list[str] = []
     while remaining:
         best = min(remaining, key=lambda spare: (zones[spare.zone], spare.demotions, spare.id))

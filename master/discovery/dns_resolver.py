@@ -287,7 +287,7 @@ class QueryHandler:
     ) -> None:
         self._reader = reader
         self._hosts = hosts
-        self._forwarder = forwarder
+        self.forwarder = forwarder
         self._random = Random()
 
     async def answer(self, query: bytes, *, is_tcp: bool, is_limited: bool = False) -> bytes | None:
@@ -304,7 +304,7 @@ class QueryHandler:
             request = from_wire(query)
             response = make_response(
                 request,
-                recursion_available=self._forwarder is not None,
+                recursion_available=self.forwarder is not None,
                 our_payload=UDP_BYTES_MAX,
             )
         except DNSException:
@@ -325,8 +325,8 @@ class QueryHandler:
                 response.set_rcode(code)
             elif request.question[0].name.is_subdomain(ZONE):
                 await self._add_records(response, is_tcp=is_tcp)
-            elif self._forwarder is not None:
-                return await self._forwarder.forward(request, is_tcp=is_tcp)
+            elif self.forwarder is not None:
+                return await self.forwarder.forward(request, is_tcp=is_tcp)
         except StaleRegistry, CannotForward:
             response.set_rcode(SERVFAIL)
         return response
@@ -343,7 +343,7 @@ class QueryHandler:
             if question.rdclass != IN or is_metatype(question.rdtype):
                 return REFUSED
             return NOERROR
-        if self._forwarder is not None and request.flags & RD:
+        if self.forwarder is not None and request.flags & RD:
             return NOERROR
         return REFUSED
 

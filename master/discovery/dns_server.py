@@ -72,6 +72,10 @@ class DnsServer:
             registry=prometheus,
         )
 
+    def forward_to(self, upstream: tuple[str, int] | None) -> None:
+        """Replace the server for names outside the zone. With None, they are refused."""
+        self._handler.forwarder = None if upstream is None else Forwarder(*upstream)
+
     async def start(self, host: str, port: int) -> str:
         """Start the server and return its address, or raise CannotListen."""
         loop = asyncio.get_running_loop()

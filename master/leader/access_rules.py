@@ -42,9 +42,11 @@ def announce_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]
 def _concerns_agents(command: AccessCommand) -> bool:
     if isinstance(command, EnrollIdentity):
         return command.identity.kind is not IdentityKind.AGENT  # The rules list no agents.
+    if isinstance(command, CreateToken):
+        return command.token.template is not None  # It may give the cluster a DNS name.
     if isinstance(command, SESSION_COMMANDS):
         return False
-    return not isinstance(command, ConfirmMaster | CreateToken | DeleteToken | RecordAction)
+    return not isinstance(command, ConfirmMaster | DeleteToken | RecordAction)
 
 
 def share_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

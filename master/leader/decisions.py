@@ -3,7 +3,7 @@
 Only here do agents and frameworks learn of a command: nothing is announced before it is committed.
 """
 
-from trimast.master.leader.access_rules import on_access_decided
+from trimast.master.leader.access_rules import announce_access_rules, on_access_decided
 from trimast.master.leader.agent_changes import follow_agent_rules
 from trimast.master.leader.agents.absences import on_absences_decided
 from trimast.master.leader.agents.drain import follow_drain
@@ -62,7 +62,7 @@ from trimast.master.registry.cluster.agents import (
     TrustAgent,
     UpdateAgent,
 )
-from trimast.master.registry.cluster.backups import ReleaseHold
+from trimast.master.registry.cluster.backups import RecordAgentBackup, ReleaseHold
 from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.cluster.roles import SetRoles
 from trimast.master.registry.frameworks.registration import (
@@ -279,6 +279,10 @@ def on_command_decided(
             return on_machines_requested(state, command, outcome, now_ms)
         case MoveMachine() as command:
             return on_machine_moved(state, command, outcome, now_ms)
+        case RecordAgentBackup() as command:
+            holders = state.registry.access.backup_holders
+            is_changed = holders is not None and holders.since == command.name
+            return announce_access_rules(state, now_ms) if is_changed else []
         case AccessCommand() as command:
             return _respond_to_operator(event) + on_access_decided(state, command, outcome, now_ms)
         case _:

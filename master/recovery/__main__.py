@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from trimast.master.recovery.archive import format_incomplete
-from trimast.master.recovery.backup import back_up_directory, open_backup
+from trimast.master.recovery.backup import LACKS_AUTHENTICATION, back_up_directory, open_backup
 from trimast.master.recovery.data_directories import Failed, inspect_directory
 from trimast.master.recovery.description import (
     backup_fields,
@@ -53,6 +53,8 @@ def inspect(path: str, as_json: bool, is_backup: bool, key_file: str) -> None:
                 "replaces it; see: trimast init --help",
                 err=True,
             )
+        if verified.is_suspect:
+            raise Failed(f"{path} {LACKS_AUTHENTICATION}; use another backup")
         if verified.incomplete_jobs:
             raise Failed(format_incomplete(verified.incomplete_jobs))
         return

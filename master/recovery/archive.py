@@ -1,14 +1,18 @@
 """The contents of a backup, and their order in its file.
 
 The chunks in the file (`replication/recovery/backup_file.py`) are those of the registry's snapshot,
-followed by attachments: the key that unseals the certificate authority and the secrets, and the
-files of jobs. If the cluster has a recovery key, the whole file is encrypted.
+followed by attachments: the key that unseals the certificate authority and the secrets, the audit
+log, the files of jobs, and a code that authenticates all of that. If the cluster has a recovery
+key, the whole file is encrypted.
 """
 
 import hashlib
+import hmac
 import math
-from collections.abc import Generator, Iterable, Iterator
+import zlib
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import suppress
+from itertools import batched
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +25,7 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.server.registry_codec import snapshot_chunks
 from trimast.model.ids import JobName
+from trimast.model.releases import Rule
 from trimast.model.value import Value
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, backup_parts
 
@@ -31,6 +36,7 @@ NO_SECRETS_KEY: Final = (
     " (--secrets-key), or set the secrets again"
 )
 _PIECE_BYTES: Final = 1024 * 1024
+_LINES_PER_PIECE: Final = 1_000
 _NAMED_MAX: Final = 20
 
 
@@ -45,7 +51,28 @@ class FilePiece(Value, tag=True):
     data: bytes
 
 
-decode_attachment: Final = msgpack.Decoder(SealKey | FilePiece).decode
+class AuditPiece(Value, tag=True):
+    """Consecutive lines of the audit log, compressed with zlib."""
+
+    data: bytes
+
+
+class AuthenticationCode(Value, tag=True):
+    """The last chunk, which is the result of `begin_authentication` after all other chunks."""
+
+    code: bytes
+
+
+decode_attachment: Final = msgpack.Decoder(
+    SealKey | FilePiece | AuditPiece | AuthenticationCode
+).decode
+
+
+def begin_authentication(key: bytes, header: BackupHeader) -> hmac.HMAC:
+    """Return the HMAC of a header. Each chunk is one MessagePack value, and so needs no length."""
+    position = (header.index, header.term, header.configuration.number)
+    origin = (header.cluster_id, header.made_at_ms, header.made_by)
+    return hmac.new(key, msgpack.encode((position, origin)), "sha256")
 
 
 class ArchiveWriter:
@@ -53,6 +80,7 @@ class ArchiveWriter:
 
     Args:
         seal_key: The key that unseals the authority and the secrets, or None if there is none.
+        read_audit_log: See `AuditLog.lines_until`.
 
     Attributes:
         recipient: The key for which the backup is encrypted, or "".
@@ -69,7 +97,9 @@ class ArchiveWriter:
         snapshot: RegistrySnapshot,
         seal_key: bytes | None,
         data_dir: Path,
+        read_audit_log: Callable[[int], Iterable[bytes]],
     ) -> None:
+        self._read_audit_log = read_audit_log
         self._header = header
         self._snapshot = snapshot
         is_needed = snapshot.header.authorities or snapshot.secrets
@@ -101,7 +131,10 @@ class ArchiveWriter:
         Args:
             file_bytes_max: Above this total, leave the largest files out; see `incomplete_jobs`.
         """
-        parts = backup_parts(self._header, self._chunks(file_bytes_max))
+        chunks = self._chunks(file_bytes_max)
+        if key := self._snapshot.agent_backups.find_key(self.recipient):
+            chunks = _authenticate(chunks, begin_authentication(key, self._header))
+        parts = backup_parts(self._header, chunks)
         if not self.recipient:
             return parts
         from trimast.master.recovery.encryption import (
@@ -115,6 +148,11 @@ class ArchiveWriter:
         yield from snapshot_chunks(self._snapshot)
         if self._seal_key is not None:
             yield msgpack.encode(SealKey(self._seal_key))
+        # Until then, the cluster may be rolled back to a release that cannot read this attachment.
+        if self._snapshot.header.rules_version >= Rule.BACKUPS_ON_AGENTS:
+            lines = self._read_audit_log(self._header.index)
+            for batch in batched(lines, _LINES_PER_PIECE, strict=False):
+                yield msgpack.encode(AuditPiece(zlib.compress(b"".join(batch), zlib.Z_BEST_SPEED)))
         sizes = self._measure(lacking)
         total_bytes = 0
         for name in sorted(sizes, key=lambda name: sizes[name]):
@@ -155,6 +193,13 @@ class ArchiveWriter:
         if not is_intact:
             self.corrupt_files.append(self._content / name)
         return is_intact
+
+
+def _authenticate(chunks: Iterator[bytes], code: hmac.HMAC) -> Iterator[bytes]:
+    for chunk in chunks:
+        code.update(chunk)
+        yield chunk
+    yield msgpack.encode(AuthenticationCode(code.digest()))
 
 
 def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:

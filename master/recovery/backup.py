@@ -1,9 +1,11 @@
 """Reads and verifies backups, and makes one from the data directory of a stopped master."""
 
 import hashlib
+import hmac
 import os
 import sys
 import tempfile
+import zlib
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -12,17 +14,25 @@ from pathlib import Path
 from typing import Final
 
 import click
-from msgspec import Struct
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from msgspec import DecodeError, Struct, msgpack
+from msgspec.structs import replace
 
 from trimast.auth.authority import Authority, NoAuthority, Seal
 from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.auth.recovery_key import derive_authentication_key, expects_authentication
+from trimast.master.auth.audit import AuditLog
 from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.content.store import is_name_of
 from trimast.master.migrations.old_data import OLD_BACKUP
 from trimast.master.recovery.archive import (
     ArchiveWriter,
+    AuditPiece,
+    AuthenticationCode,
     FilePiece,
     SealKey,
+    begin_authentication,
     decode_attachment,
     files_needed_by,
 )
@@ -54,6 +64,9 @@ from trimast.replication.recovery.backup_file import (
 )
 from trimast.replication.recovery.inspection import READ_ERRORS, Findings
 
+LACKS_AUTHENTICATION: Final = (
+    "may be forged: the backups for this recovery key have an authentication code, and it has none"
+)
 _TEMPORARY_ON_DISK: Final = "/var/tmp"
 """/tmp is often in memory, which may be too small for a backup."""
 
@@ -68,6 +81,8 @@ class VerifiedBackup(Struct, frozen=True):
         registry_chunks: The number of chunks before the attachments.
         seal_key: The key that unseals the secrets of `state`, or b"" if the backup lacks it.
         size_bytes: Its size as it is stored.
+        is_authenticated: Whether a recovery key has proven that a master has made it.
+        is_suspect: Whether it is not authenticated, although the recovery key says it should be.
     """
 
     file: BackupFile
@@ -80,6 +95,24 @@ class VerifiedBackup(Struct, frozen=True):
     registry_chunks: int
     seal_key: bytes
     size_bytes: int
+    is_authenticated: bool = False
+    is_suspect: bool = False
+
+    @property
+    def ca_fingerprint(self) -> str:
+        """The SHA-256 of the signing authority's certificate, as OpenSSL prints it; or ""."""
+        if not self.authorities:
+            return ""
+        certificate = x509.load_pem_x509_certificate(self.authorities[0].certificate_pem)
+        return certificate.fingerprint(SHA256()).hex(":").upper()
+
+    def read_audit_log(self) -> bytes:
+        """Return the lines of the audit log, or b"" if the backup has none."""
+        chunks = islice(self.file.chunks(), self.registry_chunks, None)
+        pieces = (
+            piece for piece in map(decode_attachment, chunks) if isinstance(piece, AuditPiece)
+        )
+        return b"".join(zlib.decompress(piece.data) for piece in pieces)
 
     def read_files(self) -> Generator[FilePiece]:
         """Yield the pieces of the files of jobs. Close the generator, since it may own a thread."""
@@ -140,10 +173,39 @@ def _open_stored(stack: ExitStack, url: str, key_file: str, cluster: str | None)
 def _open_file(path: Path, key_file: str, *, name: str) -> VerifiedBackup:
     file = BackupFile(path, name=name)
     is_age = is_encrypted(path)
+    keys: list[str] = []
     if is_age:
-        decrypt = partial(decrypt_parts, keys=read_keys(name, key_file), name=name)
-        file = BackupFile(path, name=name, read=decrypt)
-    return _verify(name, file, is_age=is_age, size_bytes=path.stat().st_size)
+        keys = read_keys(name, key_file)
+        file = BackupFile(path, name=name, read=partial(decrypt_parts, keys=keys, name=name))
+    backup = _verify(name, file, is_age=is_age, size_bytes=path.stat().st_size)
+    if backup.authorities and not is_age:
+        # Masters never write such a file. Either its owner has decrypted it, or it is forged.
+        keys = read_keys(name, key_file, is_required=False)
+    return _authenticate(name, backup, keys)
+
+
+def _authenticate(location: str, backup: VerifiedBackup, keys: list[str]) -> VerifiedBackup:
+    """Return the backup with the verdict on its origin. Raises BackupRefused if it is forged."""
+    if not keys:
+        return backup
+    header = backup.info.header
+    codes = [begin_authentication(derive_authentication_key(key), header) for key in keys]
+    last_chunk = b""
+    for chunk in backup.file.chunks():
+        for code in codes:
+            code.update(last_chunk)
+        last_chunk = chunk
+    try:
+        claimed = msgpack.decode(last_chunk, type=AuthenticationCode)
+    except DecodeError:
+        is_suspect = bool(backup.authorities) and any(map(expects_authentication, keys))
+        return replace(backup, is_suspect=is_suspect)
+    if not any(hmac.compare_digest(code.digest(), claimed.code) for code in codes):
+        raise BackupRefused(
+            f"{location} was not made by a master of the cluster with this recovery key: its "
+            "authentication code is wrong; use another backup, and distrust the source of this one"
+        )
+    return replace(backup, is_authenticated=True)
 
 
 def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -> VerifiedBackup:
@@ -159,7 +221,7 @@ def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -
                 registry_chunks += 1
             elif isinstance(attachment := decode_attachment(chunk), SealKey):
                 seal_key = attachment.key
-            else:
+            elif isinstance(attachment, FilePiece):
                 digests.setdefault(attachment.name, hashlib.sha256()).update(attachment.data)
         if not decoder.is_complete:
             raise BadMessage("it is incomplete")
@@ -231,7 +293,8 @@ def back_up_directory(
         else:
             seal_key = SecretCipher(lambda: None, None, found.path.absolute().parent).find_key()
         _unseal(str(identity), state.access.authorities, seal_key or b"")
-        writer = ArchiveWriter(header, capture(state), seal_key, found.path)
+        audit_log = AuditLog(found.path)
+        writer = ArchiveWriter(header, capture(state), seal_key, found.path, audit_log.lines_until)
         write_backup(out, writer.parts(), overwrite=overwrite, on_progress=_show_progress)
     except TlsFilesRefused as error:
         raise InvalidUsage(f"{error}; name the master's directory with --identity") from error

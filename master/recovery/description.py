@@ -143,7 +143,9 @@ def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
         "backup": path,
         "size_bytes": backup.size_bytes,
         "is_encrypted": backup.is_encrypted,
+        "is_authenticated": backup.is_authenticated,
         "authority_expires": expires,
+        "ca_fingerprint": backup.ca_fingerprint,
         "files": len(backup.files),
         "secrets": len(backup.state.secrets),
         "has_secrets_key": bool(backup.seal_key),
@@ -165,9 +167,10 @@ def backup_lines(fields: dict[str, Any]) -> list[str]:
     if fields["secrets"] and not fields["has_secrets_key"]:
         secrets += "; keep their key, which it lacks"
     encryption = "the recovery key is right" if fields["is_encrypted"] else "none"
+    origin = "authenticated" if fields["is_authenticated"] else "not authenticated"
     expires = fields["authority_expires"]
     if expires:
-        authority = f"can sign until {expires}"
+        authority = f"can sign until {expires}; SHA-256 {fields['ca_fingerprint']}"
     else:
         authority = "none: the cluster has no certificates"
     return [
@@ -178,6 +181,7 @@ def backup_lines(fields: dict[str, Any]) -> list[str]:
         f"  log          after entry {fields['index']} (term {fields['term']})",
         f"  registry     {format_counts(fields['registry'])}",
         f"  encryption   {encryption}",
+        f"  origin       {origin}",
         f"  authority    {authority}",
         f"  job files    {fields['files']}",
         f"  secrets      {secrets}",

@@ -88,7 +88,7 @@ def is_encrypted(path: Path) -> bool:
         return file.read(len(_MAGIC)) == _MAGIC
 
 
-def decrypt_parts(path: Path, *, keys: list[object], name: str) -> Generator[bytes]:
+def decrypt_parts(path: Path, *, keys: list[str], name: str) -> Generator[bytes]:
     """Yield the plaintext of a backup, whose own checksums show whether it is complete.
 
     Args:
@@ -97,9 +97,10 @@ def decrypt_parts(path: Path, *, keys: list[object], name: str) -> Generator[byt
     Raises:
         BackupRefused: The key is wrong, or the file is damaged.
     """
+    identities = [pyrage.x25519.Identity.from_str(key) for key in keys]
     try:
         with path.open("rb") as file:
-            yield from _stream_output(lambda pipe: pyrage.decrypt_io(file, pipe, keys))
+            yield from _stream_output(lambda pipe: pyrage.decrypt_io(file, pipe, identities))
     except (pyrage.DecryptError, OSError) as error:
         if "no matching keys" in str(error).lower():
             raise BackupRefused(
@@ -111,7 +112,7 @@ def decrypt_parts(path: Path, *, keys: list[object], name: str) -> Generator[byt
         ) from error
 
 
-def read_keys(backup: str, key_file: str) -> list[object]:
+def read_keys(backup: str, key_file: str, *, is_required: bool = True) -> list[str]:
     """Return all recovery keys in a file or on standard input, or prompt. Raises BackupRefused."""
     if re.search(KEY_PATTERN, key_file):
         raise BackupRefused(
@@ -122,18 +123,20 @@ def read_keys(backup: str, key_file: str) -> list[object]:
         if key_file != STANDARD_INPUT:
             text = read_file(key_file)
         elif sys.stdin.isatty():
-            text = click.prompt("Recovery key", hide_input=True, err=True)
+            text = click.prompt("Recovery key", hide_input=True, err=True) if is_required else ""
         else:
             text = read_stream(sys.stdin.buffer)
     except (OSError, ValueError) as error:
         raise BackupRefused(f"cannot read the recovery key from {key_file}: {error}") from error
-    keys = re.findall(KEY_PATTERN, text)
-    if not keys:
+    keys: list[str] = re.findall(KEY_PATTERN, text)
+    if not keys and is_required:
         raise BackupRefused(
             f"{backup} is encrypted, and needs the recovery key that `trimast init` printed "
             "(AGE-SECRET-KEY-1…): pass it on standard input, or with --key-file FILE"
         )
     try:
-        return [pyrage.x25519.Identity.from_str(key) for key in keys]
+        for key in keys:
+            pyrage.x25519.Identity.from_str(key)
     except pyrage.IdentityError as error:
         raise BackupRefused("the recovery key is incomplete or mistyped; copy it again") from error
+    return keys

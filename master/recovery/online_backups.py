@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import math
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -61,6 +61,8 @@ longer, but within the interval of the schedule.
 """
 _INCOMPLETE_SHARE: Final = 0.25
 """The share of the free space for the files of jobs, if not all of them fit."""
+_AGENTS_OVERDUE_MS: Final = 600_000
+"""If the next backup on agents is this late, no agent is available for it."""
 _CLOCK_SKEW_MS: Final = 60_000
 """How far the clock of the previous leader may be ahead."""
 
@@ -91,6 +93,7 @@ class BackupSource(Struct, frozen=True):
         find_secrets_key: Returns the key of the secrets, or None. It is `seal_key` if that is set.
         policy: Returns the current policy.
         find_credentials: See `BackupCredentials.find_options`.
+        read_audit_log: See `AuditLog.lines_until`.
     """
 
     config: MasterConfig
@@ -101,6 +104,7 @@ class BackupSource(Struct, frozen=True):
     find_secrets_key: Callable[[], bytes | None]
     policy: Callable[[], ClusterPolicy]
     find_credentials: Callable[[str], Mapping[str, str]]
+    read_audit_log: Callable[[int], Iterable[bytes]]
 
     @property
     def store_url(self) -> str:
@@ -132,7 +136,7 @@ class BackupSource(Struct, frozen=True):
             key = seal_key or None
         else:
             key = self.find_secrets_key()
-        writer = ArchiveWriter(header, snapshot, key, self.config.data_dir)
+        writer = ArchiveWriter(header, snapshot, key, self.config.data_dir, self.read_audit_log)
         return header, snapshot, writer
 
     def record(self, command: Command) -> None:
@@ -374,11 +378,28 @@ def backup_error(source: BackupSource) -> str:
 
     A master that schedules no backups reports no earlier error, because no retry would clear it.
     """
-    if source.config.backup_dir is not None:
+    has_directory = source.config.backup_dir is not None
+    if has_directory and source.registry.backups.error:
         return source.registry.backups.error
-    if source.policy().backup_store:
+    if not source.policy().backup_store:
+        return source.registry.agent_backups.error  # No other backups outlive the masters.
+    if not has_directory:
         return f"backup_store needs backup_dir, which {source.config.id} lacks; add it, and restart"
     return ""
+
+
+def list_backup_holders(registry: RegistryState) -> list[str]:
+    """Return the agents that have taken the newest backup, except those that were removed since."""
+    holders = registry.access.backup_holders
+    if holders is None:
+        return []
+    return [holder.agent_id for holder in holders.agents if holder.agent_id in registry.agents]
+
+
+def _is_only_local(registry: RegistryState) -> bool:
+    is_overdue = registry.clock_ms > registry.agent_backups.next_ms + _AGENTS_OVERDUE_MS
+    is_on_agents = bool(list_backup_holders(registry)) and not is_overdue
+    return is_only_on_master(registry.backups.path) and not is_on_agents
 
 
 def add_backup_metrics(prometheus: CollectorRegistry, source: BackupSource) -> None:
@@ -396,9 +417,14 @@ def add_backup_metrics(prometheus: CollectorRegistry, source: BackupSource) -> N
     ).set_function(lambda: bool(backup_error(source)))
     Gauge(
         "trimast_master_backup_only_local",
-        "1 if the last backup is only on the disk of a master; set backup_store.",
+        "1 if the last backup is only on the disk of a master; add an agent, or set backup_store.",
         registry=prometheus,
-    ).set_function(lambda: is_only_on_master(registry.backups.path))
+    ).set_function(lambda: _is_only_local(registry))
+    Gauge(
+        "trimast_master_last_agent_backup_timestamp_seconds",
+        "The time of the newest backup on agents, in seconds since 1970; 0 if there is none.",
+        registry=prometheus,
+    ).set_function(lambda: registry.agent_backups.made_at_ms / 1000)
     Gauge(
         "trimast_master_restore_hold",
         "1 while the work of a restored cluster waits for `trimast hold release`.",

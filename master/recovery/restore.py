@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 import shutil
+import sys
 from collections.abc import Mapping
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime
@@ -43,7 +44,7 @@ from trimast.auth.replacement import choose_next_authority
 from trimast.master.auth.audit import AuditLog
 from trimast.master.auth.keyring import reseal_authority, with_former_keys
 from trimast.master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
-from trimast.master.recovery.backup import VerifiedBackup, open_backup
+from trimast.master.recovery.backup import LACKS_AUTHENTICATION, VerifiedBackup, open_backup
 from trimast.master.recovery.data_directories import (
     Failed,
     InvalidUsage,
@@ -170,6 +171,7 @@ def restore_command(
 @click.option("--cluster")
 @click.option("--ca-files", nargs=2, type=click.File("rb"))
 @click.option("--generate", is_flag=True)
+@click.option("--ca-fingerprint")
 @key_option
 def first_master_command(
     file: str,
@@ -181,6 +183,7 @@ def first_master_command(
     cluster: str | None,
     ca_files: tuple[BinaryIO, BinaryIO] | None,
     generate: bool,
+    ca_fingerprint: str | None,
     key_file: str,
 ) -> None:
     """Write a master's data and identity, and an administrator's login, for `init --restore`."""
@@ -191,6 +194,7 @@ def first_master_command(
         access = backup.state.access
         login = clusters_directory() / name
         _check_cluster(file, backup, cluster)
+        _confirm_origin(file, backup, ca_fingerprint)
         authority = _choose_authority(backup, ca_files, generate=generate)
         _check_login(file, login, [authority, *backup.authorities])
         _check_clock(backup, now_ms)
@@ -356,6 +360,33 @@ def _check_cluster(file: str, backup: VerifiedBackup, expected: str | None) -> N
         )
 
 
+def _confirm_origin(file: str, backup: VerifiedBackup, expected: str | None) -> None:
+    """Let the operator vouch for a backup that is not authenticated.
+
+    A forger cannot use the cluster's authority, since a backup must have its private key.
+    """
+    found = backup.ca_fingerprint
+    if expected is not None:
+        if expected.replace(":", "").upper() != found.replace(":", ""):
+            raise Failed(f"the CA in {file} has another fingerprint, {found}; use another backup")
+        return
+    if backup.is_authenticated:
+        return
+    comparison = "openssl x509 -noout -fingerprint -sha256 -in ca.pem"
+    if backup.is_suspect:
+        raise Failed(
+            f"{file} {LACKS_AUTHENTICATION}. Use another backup, or pass --ca-fingerprint with "
+            f"the output of this command in the directory of a login that you trust: {comparison}"
+        )
+    click.echo(
+        f"warning: {file} is not authenticated. The SHA-256 fingerprint of its CA is\n    {found}\n"
+        f"Confirm it in the directory of a login that you trust: {comparison}",
+        err=True,
+    )
+    if sys.stdin.isatty():
+        click.confirm("Is it the same?", abort=True, err=True)
+
+
 def _check_login(file: str, login: Path, authorities: list[Authority]) -> None:
     name = login.name
     try:
@@ -410,6 +441,7 @@ def _write_data(
     )
     snapshot = note_gap(snapshot, last_index=header.index, base_index=base.index)
     origin = f"the backup of {format_iso_timestamp(header.made_at_ms)}, after entry {header.index}"
+    audit_lines = backup.read_audit_log()
     identity = DiskIdentity(header.cluster_id, own_id, members[own_id].disk_id, 0)
     try:
         with ExitStack() as lock:
@@ -423,6 +455,9 @@ def _write_data(
                     make_directory(directory, identity, configuration, CapturedRegistry(snapshot))
                     (data_dir / CONTENT_DIRECTORY).mkdir(mode=0o700)
                     audit_log = AuditLog(data_dir)
+                    if audit_lines:
+                        audit_log.record_snapshot(header.index, header.made_at_ms)
+                        audit_log.fill_gaps(audit_lines, header.index)
                     audit_log.record_restore(base.index, now_ms, user, origin)
                     audit_log.sync()
                 # Only root may be able to read the backup.

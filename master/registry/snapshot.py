@@ -19,11 +19,13 @@ from trimast.master.registry.access.auth_state import (
 from trimast.master.registry.access.sign_on_records import GroupGrant, Member, Provider, Renewal
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
+from trimast.master.registry.cluster.drill_records import DrillHistory
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.cluster.usage import UsageKey
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.records import (
+    AgentBackupRecord,
     AgentRecord,
     AutopilotRecord,
     BackupRecord,
@@ -45,6 +47,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecord, TokenRecord
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
+from trimast.model.agent_backups import BackupHolders
 from trimast.model.ids import AgentId, JobName, MasterId
 from trimast.model.jobs.rules import JobRules
 from trimast.model.resources import Resources
@@ -146,11 +149,14 @@ class RegistrySnapshot:
 
     header: Header = _section(_copy_header, _add_header)
     backups: BackupRecord = _single("backups")
+    agent_backups: AgentBackupRecord = _single("agent_backups")
+    backup_holders: BackupHolders | None = _single("backup_holders", lambda s: s.access)
     restore: RestoreRecord = _single("restore")
     clock: ClockReading = _single("clock")
     lockout: LockoutRecord | None = _single("lockout", lambda s: s.access)
     identity: ClusterIdentity = _single("identity")
     autopilot: AutopilotRecord = _single("autopilot")
+    drills: DrillHistory = _single("drills")
     policy: PolicyRecord | None = _single("policy")
     agents: list[AgentRecord] = _values(lambda s: s.agents, lambda agent: agent.agent_id)
     removed_agents: list[tuple[AgentId, int]] = _items(lambda s: s.removed_agents)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.access.auth_state import AccessState
 from trimast.master.registry.clock import ClockReading, ClusterMs
+from trimast.master.registry.cluster.drill_records import DrillHistory
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.cluster.usage import (
     RETENTION_DAYS,
@@ -30,6 +31,7 @@ from trimast.master.registry.collections import (
 )
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import (
+    AgentBackupRecord,
     AgentExecutorKey,
     AgentRecord,
     AgentState,
@@ -145,6 +147,8 @@ class RegistryState:
     requests: RequestOutcomes = field(default_factory=RequestOutcomes)
     access: AccessState = field(default_factory=AccessState)
     backups: BackupRecord = field(default_factory=BackupRecord)
+    agent_backups: AgentBackupRecord = field(default_factory=AgentBackupRecord)
+    drills: DrillHistory = field(default_factory=DrillHistory)
     autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
     policy: PolicyRecord | None = None
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)

@@ -26,6 +26,7 @@ from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.streams import IdleStreams, ReadAhead, Streams
+from trimast.master.server.unsent_orders import UnsentOrders
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import SERVICE_TASKS_MAX, HeldTask
@@ -88,8 +89,10 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         decrypt: Callable[[Order], Order],
         *,
         key_digest: bytes,
+        unsent: UnsentOrders,
     ) -> None:
         self._key_digest = key_digest
+        self._unsent = unsent
         self._decrypt = decrypt
         self._leader_check = leader_check
         self._links = links
@@ -200,12 +203,14 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
             map(self._decrypt, orders),
             epoch=leader.state.epoch,
             leader_key=self._key_digest,
-            on_unsendable=partial(_on_unsendable, leader, link_id),
+            on_unsendable=partial(_on_unsendable, self._unsent, leader, link_id),
         )
 
 
-def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, reason: str) -> None:
-    """Fail a task that cannot be sent to its agent, as if the agent had rejected it."""
+def _on_unsendable(
+    unsent: UnsentOrders, leader: ActiveLeader, link_id: LinkId, order: Order, reason: str
+) -> None:
+    """Fail a task that cannot be sent, as if its agent had rejected it. Report any other order."""
     log.error("order_not_sent", order=type(order).__name__, reason=reason)
     if isinstance(order, RunTask):
         refused = StatusUpdate(
@@ -222,6 +227,8 @@ def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, reason: 
             message=f"refused: it cannot be sent to its agent: {reason}",
         )
         leader.submit(StatusReports(link_id, (refused,)))
+    else:
+        unsent.record(leader.state.epoch, f"{type(order).__name__}: {reason:.200}")
 
 
 async def _in_parts(

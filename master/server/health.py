@@ -9,6 +9,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.registry_log import RegistryLog
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
+from trimast.model.addresses import host_in
 from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.model.strings import describe_lag
@@ -117,6 +118,11 @@ class MasterHealth(Struct, frozen=True):
             impairment = (peer.health or HealthReport()).impairment
             spares.append(MemberHealth(name, address.http, address.grpc, error, impairment))
         return spares
+
+    def list_hosts(self) -> set[str]:
+        """Return the hosts of the voters and of the running spares."""
+        spare_hosts = {host_in(spare.http) for spare in self.spares()}
+        return self.leader_check.directory.host_names() | spare_hosts
 
     def availability(self) -> dict[str, bool]:
         """Return whether each member is connected to this master and reports no impairment.

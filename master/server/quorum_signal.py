@@ -9,18 +9,27 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Final
 
 import aiohttp
 from aiohttp import web
 from msgspec import Struct, field
 
+from trimast.master.registry.state import RegistryState
 from trimast.master.server.health import MasterHealth
-from trimast.model.quorum import COMPLETE_READY_PATH, QUORUM_READY_PATH, QuorumNeeds, QuorumVerdict
+from trimast.master.views.cluster.templates import validate_successors
+from trimast.model.quorum import (
+    COMPLETE_READY_PATH,
+    QUORUM_READY_PATH,
+    QuorumNeeds,
+    QuorumVerdict,
+    discount_voter,
+)
 from trimast.model.status import failure_tolerance
 from trimast.model.strings import pluralize
 from trimast.net.client.sessions import create_session
+from trimast.net.server.http_server import json_error
 
 PROBE_TIMEOUT_S: Final = 2.0
 
@@ -34,6 +43,7 @@ class QuorumSignal(Struct):
 
     health: MasterHealth
     find_needs: Callable[[], QuorumNeeds]
+    registry: RegistryState
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     _verdict: QuorumVerdict | None = None
     _judged_from_s: float = -math.inf
@@ -41,9 +51,22 @@ class QuorumSignal(Struct):
     def mount(self, app: web.Application) -> None:
         app.router.add_get(QUORUM_READY_PATH, self._respond)
 
-    async def _respond(self, _request: web.Request) -> web.Response:
+    async def _respond(self, request: web.Request) -> web.Response:
         verdict = await self._judge_in_turn()
+        for name in request.query.getall("without", ()):
+            # A typo must not be taken for a master that has gone already.
+            if verdict.voters and not self._is_known(name):
+                return json_error(
+                    400, f"no master has had the id {name!r:.80}; see: trimast masters"
+                )
+            verdict = discount_voter(verdict, name)
         return web.json_response(asdict(verdict), status=503 if verdict.error else 200)
+
+    def _is_known(self, name: str) -> bool:
+        access = self.registry.access
+        if not access.has_authority:
+            return True  # Such a cluster does not remember the masters that were removed.
+        return name in access.master_ids or name in access.retired_masters
 
     async def _judge_in_turn(self) -> QuorumVerdict:
         """Return a verdict that is newer than this call. Clients that wait together share one."""
@@ -65,7 +88,9 @@ class QuorumSignal(Struct):
         timeout = aiohttp.ClientTimeout(PROBE_TIMEOUT_S)
         async with create_session(timeout=timeout) as session:
             errors = await asyncio.gather(*(self._probe(session, voter) for voter in voters))
-        return judge_quorum(dict(zip(voters, errors, strict=True)), needs)
+        verdict = judge_quorum(dict(zip(voters, errors, strict=True)), needs)
+        error = verdict.error or validate_successors(self.registry.access, self.health.list_hosts())
+        return replace(verdict, error=error or "")
 
     async def _probe(self, session: aiohttp.ClientSession, voter: str) -> str | None:
         """Return why the quorum cannot rely on this voter, or None."""

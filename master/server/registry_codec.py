@@ -25,6 +25,7 @@ from trimast.master.migrations.stored_jobs import (
     restore_submission,
 )
 from trimast.master.registry.checkpoints.table import Lineage
+from trimast.master.registry.cluster.drill_records import DrillHistory
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
@@ -33,7 +34,13 @@ from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.registry.records import AutopilotRecord, ClusterIdentity, IdCounter, TaskRecord
+from trimast.master.registry.records import (
+    AgentBackupRecord,
+    AutopilotRecord,
+    ClusterIdentity,
+    IdCounter,
+    TaskRecord,
+)
 from trimast.master.registry.snapshot import SECTIONS, RegistrySnapshot
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
@@ -171,7 +178,14 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
 
 Most are stored as they are in `RegistrySnapshot`. Large records are split, to bound the chunks.
 """
-_UNSET: Final = (None, ClusterIdentity(), AutopilotRecord(), IdCounter())
+_UNSET: Final = (
+    None,
+    ClusterIdentity(),
+    AutopilotRecord(),
+    IdCounter(),
+    AgentBackupRecord(),
+    DrillHistory(),
+)
 
 _SECTION_DECODERS: Final = {name: msgpack.Decoder(kind) for name, kind in _SECTION_TYPES.items()}
 _decode_chunk: Final = msgpack.Decoder(tuple[str, Raw]).decode

@@ -45,7 +45,7 @@ def run(directory: Path, examples: str, *, has_work: bool) -> int:
     """Test a cluster with a running job, or one without agents, where no random command runs."""
     cluster = asyncio.run(bring_up(directory / "cluster", masters=1, agents=int(has_work)))
     try:
-        settings, excluded = SETTINGS, "kill_leader|begin_drill"
+        settings, excluded = SETTINGS, "kill_leader|begin_drill|start_drill"
         if has_work:
             masters = tuple(cluster.master_addresses)
             submit(["sleep", "3600"], name="sleeper", service=True, masters=masters)

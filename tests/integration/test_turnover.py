@@ -29,6 +29,10 @@ def choose_policy(directory: Path) -> list[str]:
     """Return options that give every setting but `place_jobs` another value than its default."""
     values = {name: str(value + 1) for name, value in DEFAULTS.items() if type(value) is int}
     values |= {"job_order": "age", "preempt": "true", "backup_interval_ms": "2s"}
+    values |= {"drill_schedule": "0 0 29 2 *", "drill_kinds": "stall-disk"}
+    values |= {"shared_zookeeper_port": "2181", "shared_dns_port": "8600"}
+    values |= {"shared_dns_forward": "127.0.0.1:8601", "shared_host_names": "prod.example.org"}
+    values["shared_jsonp_origins"] = "https://prod.example.org"
     for name in ("results", "backup_store"):
         (directory / name).mkdir()
         values[name] = (directory / name).as_uri()

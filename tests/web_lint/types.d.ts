@@ -102,6 +102,7 @@ interface Bodies {
   agents: Api.Get["/v1/agents"];
   attempts: Api.Get["/v1/jobs/{name}/attempts"];
   autopilot: Api.Get["/v1/autopilot"];
+  drills: Api.Get["/v1/drills"];
   definition: Api.Get["/v1/jobs/{name}/definition"];
   directory: Api.Get[`${Sandbox}/directory`];
   events: Api.Get["/v1/events"];

@@ -64,6 +64,7 @@ def bootstrap_identities(
     token_expiry: datetime | None = None,
     authority: Authority | None = None,
     recipient: str = "",
+    authentication_key: bytes = b"",
     templates: Iterable[TokenRecord] = (),
     endorsement_key: bytes = b"",
 ) -> JoinToken:
@@ -77,6 +78,7 @@ def bootstrap_identities(
         token_expiry: The time until which the token is valid. With None, it is not valid.
         authority: The operator's own CA, or None to create one.
         recipient: The public half of the recovery key, or "" to set it later.
+        authentication_key: The key that authenticates backups, or b"".
         templates, endorsement_key: Further tokens, and the private key that they name.
 
     Raises:
@@ -128,6 +130,7 @@ def bootstrap_identities(
         tokens=tokens,
         viewers=viewers,
         recovery_recipient=recipient,
+        authentication_key=authentication_key,
     )
     for directory, _ in masters.values():
         write_private(directory / SEAL_FILE, seal.key)
@@ -151,6 +154,7 @@ def found_from_charter(
         masters={name: (directory, addresses)},
         clients={},
         recipient=charter.recovery_recipient,
+        authentication_key=charter.authentication_key,
         templates=charter.tokens,
         endorsement_key=derive_endorsement_key(secret),
     )
@@ -226,6 +230,7 @@ def provision_cluster(
             token_expiry=token_expiry,
             authority=authority,
             recipient=key.recipient,
+            authentication_key=key.authentication_key,
             templates=[verifier_record],
             endorsement_key=endorsement_key,
         )

@@ -15,8 +15,8 @@ from trimast.model.value import Value
 
 FIRST_ADMIN: Final = "admin"
 RESTORE_ADVICE: Final = (
-    "if all masters are lost, restore a backup with `trimast init --restore BACKUP`, and then "
-    "write new templates with `trimast template issue`"
+    "if masters run at other addresses, write new templates with `trimast template issue`; only if "
+    "all masters are lost, first restore a backup with `trimast init --restore BACKUP`"
 )
 REFOUNDED_ADVICE: Final = (
     "If all masters of an earlier cluster were rebuilt, they have created a second one: stop them, "
@@ -33,6 +33,7 @@ class Charter(Value):
         recovery_recipient: The public half of the recovery key.
         tokens: The cluster's templates, to which the founder adds their sealed key.
         policy: The first values of the policy. Only `backup_credentials` is a secret.
+        authentication_key: The key that authenticates backups, or b"".
     """
 
     cluster: str
@@ -41,6 +42,7 @@ class Charter(Value):
     recovery_recipient: str
     tokens: tuple[TokenRecord, ...]
     policy: SettingValues = ()
+    authentication_key: bytes = b""
 
 
 def format_charter(charter: Charter) -> str:

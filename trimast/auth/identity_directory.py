@@ -19,6 +19,8 @@ AUTHORITIES_HEADER: Final = "trimast-authorities"
 """The response header with the SHA-256 of the authorities that a master trusts, in hexadecimal."""
 MASTERS_HEADER: Final = "trimast-masters"
 """The response header with the `Addresses` of all masters, as JSON."""
+NAMES_HEADER: Final = "trimast-names"
+"""The response header with the DNS names of the cluster, separated by spaces."""
 
 Addresses = Mapping[str, Mapping[str, str]]
 """The "grpc" and "http" host:port addresses of each master, by id."""
@@ -68,6 +70,13 @@ def former_masters_in(directory: Path) -> list[str]:
 def cluster_names_in(directory: Path) -> list[str]:
     """Return the DNS names of the cluster, each with the masters' HTTP port."""
     return _read_addresses(directory, NAMES_FILE)
+
+
+def save_cluster_names(directory: Path, names: Sequence[str]) -> None:
+    """Store the DNS names of the cluster if there are any, unless the directory is read-only."""
+    if names and list(names) != cluster_names_in(directory):
+        with suppress(OSError):
+            write_private(directory / NAMES_FILE, "\n".join(names).encode())
 
 
 def _read_addresses(directory: Path, name: str) -> list[str]:

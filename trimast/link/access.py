@@ -5,6 +5,7 @@ from typing import Final
 
 from trimast.model.access import AccessRules, Grant, Handover, KnownIdentity
 from trimast.model.accounts import UnixAccount
+from trimast.model.agent_backups import BackupHolders
 from trimast.model.identity import IdentityKind
 from trimast.net.grpc.message_map import MessageMap
 from trimast.net.grpc.messages import BATCH_BYTES_MAX, in_batches
@@ -12,6 +13,7 @@ from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 _GRANT: Final = MessageMap(Grant, access_pb2.Grant)
 _HANDOVER: Final = MessageMap(Handover, agent_link_pb2.Handover)
+_HOLDERS: Final = MessageMap(BackupHolders, agent_link_pb2.BackupHolders)
 
 
 def grant_to_proto(grant: Grant) -> access_pb2.Grant:
@@ -40,6 +42,9 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
         access_pb2.IdentityRecord(kind=identity.kind, name=identity.name, keys=identity.keys)
         for identity in rules.identities
     )
+    holders = None
+    if rules.backup_holders is not None:
+        holders = _HOLDERS.write(rules.backup_holders)
     return agent_link_pb2.AccessRules(
         version=rules.version,
         authorities_pem=rules.authorities_pem,
@@ -51,6 +56,8 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
         ),
         revoked_masters=rules.revoked_masters,
         handovers=map(_HANDOVER.write, rules.handovers),
+        cluster_names=rules.cluster_names,
+        backup_holders=holders,
     )
 
 
@@ -58,6 +65,7 @@ def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2
     """Return parts that each fit into a message, and that merge into `rules` again."""
     if rules.ByteSize() <= BATCH_BYTES_MAX:
         return [rules]
+    holders = rules.backup_holders if rules.HasField("backup_holders") else None
     part = partial(agent_link_pb2.AccessRules, has_more=True)
     return [
         *(part(identities=batch) for batch in in_batches(rules.identities)),
@@ -65,6 +73,7 @@ def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2
         *(part(accounts=batch) for batch in in_batches(rules.accounts)),
         *(part(handovers=batch) for batch in in_batches(rules.handovers)),
         part(revoked_masters=rules.revoked_masters),
+        part(cluster_names=rules.cluster_names, backup_holders=holders),
         part(version=rules.version, authorities_pem=rules.authorities_pem, has_more=False),
     ]
 
@@ -76,6 +85,9 @@ def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
         for identity in message.identities
     )
     grants = map(client_grant_from_proto, message.grants)
+    holders = None
+    if message.HasField("backup_holders"):
+        holders = _HOLDERS.read(message.backup_holders)
     return AccessRules(
         message.version,
         message.authorities_pem,
@@ -86,4 +98,6 @@ def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
         ),
         tuple(message.revoked_masters),
         tuple(map(_HANDOVER.read, message.handovers)),
+        cluster_names=tuple(message.cluster_names),
+        backup_holders=holders,
     )

@@ -8,6 +8,7 @@ from typing import Final
 from trimast.model.accounts import UnixAccount
 from trimast.model.addresses import address_in, host_in
 from trimast.model.agent import AgentTraits
+from trimast.model.agent_backups import BackupHolders
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
@@ -283,6 +284,8 @@ class AccessRules(Value):
         accounts: The Unix accounts of users.
         revoked_masters: The keys of the masters that agents must not follow.
         handovers: The jobs that have changed their owner.
+        cluster_names: The DNS names of the masters, each as host:port.
+        backup_holders: The agents that keep the newest backups, or None if none does.
     """
 
     version: int = 0
@@ -292,6 +295,8 @@ class AccessRules(Value):
     accounts: tuple[UnixAccount, ...] = ()
     revoked_masters: tuple[bytes, ...] = ()
     handovers: tuple[Handover, ...] = ()
+    cluster_names: tuple[str, ...] = ()
+    backup_holders: BackupHolders | None = None
 
 
 NO_RULES: Final = AccessRules()
@@ -438,6 +443,7 @@ class InitialAccess(Value):
     Attributes:
         admin, viewers: names of users among `identities`.
         recovery_recipient: The public half of the recovery key, or "" to set it later.
+        authentication_key: The key that authenticates backups, or b"".
     """
 
     authority: AuthorityRecord
@@ -446,3 +452,4 @@ class InitialAccess(Value):
     tokens: tuple[TokenRecord, ...] = ()
     viewers: tuple[str, ...] = ()
     recovery_recipient: str = ""
+    authentication_key: bytes = b""

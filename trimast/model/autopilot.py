@@ -1,6 +1,7 @@
 """The status of the autopilot, as the leader reports it."""
 
 from enum import StrEnum
+from typing import Final
 
 from msgspec import Struct
 
@@ -80,3 +81,7 @@ class AutopilotStatus(Struct, frozen=True):
     survives_zone_loss: bool | None
     reason: WaitReason
     detail: str
+
+
+ABSENT: Final = (MasterCondition.UNREACHABLE, MasterCondition.STOPPED)
+"""The conditions of a master that does not run."""

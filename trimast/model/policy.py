@@ -11,7 +11,9 @@ from typing import Annotated, Final, Self, get_args
 
 from msgspec import Meta
 
+from trimast.model.addresses import check_origins, is_host, parse_ip_and_port
 from trimast.model.bounds import OneOf, check_bounds
+from trimast.model.drills import parse_drill_kinds, parse_drill_schedule
 from trimast.model.jobs.additions import Since
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.passwords import Passwords, parse_passwords
@@ -40,8 +42,11 @@ SECRET_SETTINGS: Final = {
 }
 """The descriptions of the settings that come from a file, and whose values are never shown."""
 
+LINK_DURATION_MAX_MS: Final = 49 * DAY_MS
+"""Durations on the link to agents have 32 bits."""
 _NUMBER_MAX: Final = 2**53
 """The largest integer that JSON and the log can both represent."""
+_SHARED_PORT: Final = Meta(ge=0, le=65_535)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,15 +70,23 @@ class ClusterPolicy:
     """Interval between scheduled backups. At least 1000."""
     backups_kept: Annotated[int, Meta(ge=1)] = 24
     """Number of scheduled backups to keep in backup_dir, and in backup_store."""
+    drill_schedule: Annotated[str, Since(Rule.DRILLS)] = ""
+    """When the cluster drills its own failover, as in crontab(5): `0 10 * * TUE`. The times are in
+    UTC, unless a prefix such as `CRON_TZ=Europe/Berlin` precedes them. Disabled by default.
+    """
+    drill_kinds: Annotated[str, Since(Rule.DRILLS)] = ""
+    """Kinds of scheduled drills, which take turns, such as `kill-leader,stall-disk`. By default,
+    all that the leader supports.
+    """
     offer_timeout_ms: Annotated[int, Meta(ge=1_000)] = 30_000
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
-    agent_ping_ms: Annotated[int, Meta(ge=50)] = 2_000
+    agent_ping_ms: Annotated[int, Meta(ge=50, le=LINK_DURATION_MAX_MS // 2)] = 2_000
     """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
     that is unanswered for 4 s, or for this interval if it is longer, closes the link.
     """
-    agent_timeout_ms: int = 30_000
-    """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
-    for each agent of the cluster, and does not count while the leader is overloaded.
+    agent_timeout_ms: Annotated[int, Meta(ge=100, le=LINK_DURATION_MAX_MS)] = 30_000
+    """Silence after which an agent is unreachable; from twice agent_ping_ms to 49 days. It grows by
+    5 ms for each agent of the cluster, and does not count while the leader is overloaded.
     """
     agent_reregister_timeout_ms: Annotated[int, Meta(ge=0)] = 30_000
     """How long a new leader waits for agents to reconnect before it marks them unreachable. It
@@ -145,6 +158,18 @@ class ClusterPolicy:
     """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
     operator_calls_max: Annotated[int, Meta(ge=1)] = 1_000
     """Maximum number of concurrent calls from the command line."""
+    shared_zookeeper_port: Annotated[int, _SHARED_PORT, Since(Rule.SHARED_SETTINGS)] = 0
+    """The zookeeper_port of each master that sets none; 0 for none. In a cluster with certificates,
+    the leader stores its own value in each shared setting that is not set.
+    """
+    shared_dns_port: Annotated[int, _SHARED_PORT, Since(Rule.SHARED_SETTINGS)] = 0
+    """The dns_port of each master that sets none; 0 for none."""
+    shared_dns_forward: Annotated[str, Since(Rule.SHARED_SETTINGS)] = ""
+    """The dns_forward of each master that sets none."""
+    shared_host_names: Annotated[str, Since(Rule.SHARED_SETTINGS)] = ""
+    """Names that all masters add to their host_names, separated by commas."""
+    shared_jsonp_origins: Annotated[str, Since(Rule.SHARED_SETTINGS)] = ""
+    """Origins that all masters add to their jsonp_origins, separated by commas."""
 
     @classmethod
     def from_values(cls, values: Mapping[str, SettingValue]) -> Self:
@@ -161,6 +186,21 @@ class ClusterPolicy:
                 f"agent_ping_ms, not {self.agent_timeout_ms}"
             )
         _ = self.default_store, self.backup_url  # They raise if they are invalid.
+        with field_errors("drill_schedule"):
+            parse_drill_schedule(self.drill_schedule)
+        with field_errors("drill_kinds"):
+            parse_drill_kinds(self.drill_kinds)
+        self._check_shared_settings()
+
+    def _check_shared_settings(self) -> None:
+        if self.shared_dns_forward:
+            parse_ip_and_port("shared_dns_forward", self.shared_dns_forward, 53)
+        check_origins("shared_jsonp_origins", split_list(self.shared_jsonp_origins))
+        for name in split_list(self.shared_host_names):
+            if not is_host(name):
+                raise ValueError(f"shared_host_names: {name!r:.80} is not a host name")
+        if self.shared_dns_port and self.shared_dns_port == self.shared_zookeeper_port:
+            raise ValueError("shared_dns_port and shared_zookeeper_port must differ")
 
     @property
     def default_store(self) -> str:
@@ -180,6 +220,11 @@ class ClusterPolicy:
 
 
 DEFAULTS: Final[Mapping[str, PlainValue]] = asdict(ClusterPolicy())
+
+
+def split_list(text: str) -> tuple[str, ...]:
+    """Return the entries of a setting that separates them by commas."""
+    return tuple(filter(None, map(str.strip, text.split(","))))
 
 
 def find_setting_version(name: str) -> int:

@@ -1,6 +1,6 @@
 """The signal that the next master may stop. See `master/server/quorum_signal.py`."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 COMPLETE_READY_PATH: Final = "/ready?complete"
@@ -36,3 +36,11 @@ class QuorumVerdict:
     voters: tuple[str, ...] = ()
     failure_tolerance: int = 0
     lacks_masters: bool = False
+
+
+def discount_voter(verdict: QuorumVerdict, master_id: str) -> QuorumVerdict:
+    """Return the verdict if a master is about to go, although it may still respond."""
+    if verdict.error or master_id not in verdict.voters:
+        return verdict
+    error = f"{master_id} is about to go, and still votes"
+    return replace(verdict, error=error, failure_tolerance=max(0, verdict.failure_tolerance - 1))

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from trimast.model.autopilot import AutopilotStatus
 from trimast.model.disk_use import UserDiskUse
+from trimast.model.drills import DrillSummary
 from trimast.model.jobs.results import is_in_store
 from trimast.model.jobs.scarcity import Cause
 from trimast.model.strings import pluralize
@@ -68,6 +69,7 @@ class MasterStatus(Struct, frozen=True):
         own_error: Like `error`, but "" if it only lacks a majority that can write.
         spares: The masters without a vote that are connected to it.
         ignored_settings: The values in its settings that the policy of the cluster overrides.
+        port_error: Why it does not serve a port that the policy gives all masters, or "".
     """
 
     id: str
@@ -92,6 +94,7 @@ class MasterStatus(Struct, frozen=True):
     own_error: str | None = None
     spares: list[MemberHealth] = field(default_factory=list)
     ignored_settings: dict[str, str] = field(default_factory=dict)
+    port_error: str = ""
 
 
 class FailureKind(StrEnum):
@@ -111,6 +114,7 @@ class FailingJob(Struct, frozen=True):
         reason: A description of the last failure.
         failed_job: The job whose output shows the failure: the same job, or a run of a cron job.
         skipped_runs: How many runs in a row a cron job has skipped, if that is its problem; else 0.
+        is_problem: False for the crash loop of a service that has never served.
     """
 
     name: str
@@ -119,6 +123,7 @@ class FailingJob(Struct, frozen=True):
     reason: str
     failed_job: str
     skipped_runs: int = 0
+    is_problem: bool = True
 
     def without_message(self) -> FailingJob:
         """Return the failure without the message of a task, which may quote its input."""
@@ -127,8 +132,40 @@ class FailingJob(Struct, frozen=True):
         return replace(self, reason=f"it is failing ({self.kind})")
 
 
+class ShortService(Struct, frozen=True):
+    """A service of which fewer instances serve than are wanted.
+
+    Attributes:
+        name: The name of the job.
+        owner: The user who submitted it, or "".
+        serving: The number of instances that run on a reachable agent, and pass their check.
+        wanted: The number of instances that should.
+        is_held: Whether the job is held.
+        has_served: Whether any of its instances has ever served.
+    """
+
+    name: str
+    owner: str
+    serving: int
+    wanted: int
+    is_held: bool
+    has_served: bool
+
+    @property
+    def is_problem(self) -> bool:
+        """Whether it concerns operators. Otherwise, the typo of any developer would page them."""
+        return self.has_served and not self.is_held
+
+    def __str__(self) -> str:
+        if self.is_held:
+            return f"it is held, and {self.serving} of {self.wanted} instances serve"
+        if not self.has_served:
+            return "it has not served yet"
+        return f"{self.serving} of {self.wanted} instances serve"
+
+
 class WaitingJob(Struct, frozen=True):
-    """A job that has not started any instance, although it is not held and has no dependencies.
+    """A batch job that has not started, although it is not held and has no dependencies.
 
     Attributes:
         name: The name of the job.
@@ -272,6 +309,9 @@ class BackupSummary(Struct, frozen=True):
         error: Why the last scheduled backup failed, or "".
         interval_ms: The interval between scheduled backups, if this master schedules any.
         is_restore_held: Whether the work of a restored cluster waits for its release.
+        holders: The agents that keep the newest backup.
+        on_agents_at_ms: The time of that backup, if there is one.
+        lacks_authentication: Whether the recovery key is too old to authenticate backups.
     """
 
     made_at_ms: int | None
@@ -280,6 +320,9 @@ class BackupSummary(Struct, frozen=True):
     error: str
     interval_ms: int | None
     is_restore_held: bool
+    holders: list[str] = field(default_factory=list)
+    on_agents_at_ms: int | None = None
+    lacks_authentication: bool = False
 
 
 def is_only_on_master(backup_path: str) -> bool:
@@ -299,6 +342,37 @@ class MasterToken(Struct, frozen=True):
     id: str
     uses: int
     expires_at_ms: int
+
+
+class StaleTemplate(Struct, frozen=True):
+    """A template with addresses of masters that have been replaced.
+
+    Attributes:
+        id: Its id, for `trimast token revoke --id`.
+        kind: `master` or `agent`.
+        stale: Those addresses.
+        remaining: Its other addresses.
+        is_at_risk: Whether its machines find no master, or will not once one more is replaced.
+    """
+
+    id: str
+    kind: str
+    stale: list[str]
+    remaining: list[str]
+    is_at_risk: bool
+
+    def __str__(self) -> str:
+        remaining = f"only {', '.join(self.remaining)}" if self.remaining else "none"
+        return (
+            f"of the masters in the {self.kind} template {self.id}, {remaining} can still be found"
+        )
+
+    @property
+    def remedy(self) -> str:
+        return (
+            "boot new machines from: trimast template issue DIRECTORY --masters DNS_NAME; then: "
+            f"trimast token revoke --id {self.id}"
+        )
 
 
 class AutopilotDecision(Struct, frozen=True):
@@ -358,6 +432,10 @@ class ClusterSummary(Struct, frozen=True):
         scarce_results: The jobs whose results lack a second copy. Only the leader knows them.
         scarce_checkpoints: The number of jobs with checkpoints that no second agent can take.
         keeps_unknown_results: Whether agents keep the results of jobs that a restore has lost.
+        drills: The drills.
+        short_services: Up to 20 services that have lacked instances for 10 s, problems first.
+        stale_templates: The templates that list addresses at which no master runs any longer.
+        unsent_order: An order that this master could not send to an agent in the last hour, or "".
     """
 
     agents: AgentSummary
@@ -379,6 +457,10 @@ class ClusterSummary(Struct, frozen=True):
     scarce_results: list[ScarceResults] = field(default_factory=list)
     scarce_checkpoints: int = 0
     keeps_unknown_results: bool = False
+    drills: DrillSummary = field(default_factory=DrillSummary)
+    short_services: list[ShortService] = field(default_factory=list)
+    stale_templates: list[StaleTemplate] = field(default_factory=list)
+    unsent_order: str = ""
 
 
 def count_omitted(limit: int, **lists: Sized) -> dict[str, int]:

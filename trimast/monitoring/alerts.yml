@@ -288,6 +288,39 @@ groups:
           summary: "A process that is not a master of this cluster connects to the Raft port of {{ $labels.master }}."
           runbook_url: "docs/guides/runbook.md#trimastunknownpeers"
       - record: trimast:problem
+        labels: {alertname: TrimastDrillFailed}
+        expr: >
+          max by (cluster) (trimast_master_drill_failed
+          and on (cluster, instance) trimast_log_has_leader == 1) == 1
+      - alert: TrimastDrillFailed
+        expr: trimast:problem{alertname="TrimastDrillFailed"} or trimast:held{alertname="TrimastDrillFailed"}
+        labels: {severity: ticket}
+        annotations:
+          summary: "A drill of {{ $labels.cluster }} has failed, and no further one is scheduled."
+          runbook_url: "docs/guides/runbook.md#trimastdrillfailed"
+      - record: trimast:problem
+        labels: {alertname: TrimastDrillOverdue}
+        expr: >
+          max by (cluster) (trimast_master_drill_overdue
+          and on (cluster, instance) trimast_log_has_leader == 1) == 1
+      - alert: TrimastDrillOverdue
+        expr: trimast:problem{alertname="TrimastDrillOverdue"} or trimast:held{alertname="TrimastDrillOverdue"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A scheduled drill of {{ $labels.cluster }} is overdue."
+          runbook_url: "docs/guides/runbook.md#trimastdrilloverdue"
+      - record: trimast:problem
+        labels: {alertname: TrimastOrdersNotSent}
+        expr: >
+          sum by (cluster) (increase(trimast_master_orders_not_sent_total[15m])) > 0
+      - alert: TrimastOrdersNotSent
+        expr: trimast:problem{alertname="TrimastOrdersNotSent"} or trimast:held{alertname="TrimastOrdersNotSent"}
+        labels: {severity: ticket}
+        annotations:
+          summary: "The leader of {{ $labels.cluster }} cannot send some orders to its agents."
+          runbook_url: "docs/guides/runbook.md#trimastordersnotsent"
+      - record: trimast:problem
         labels: {alertname: TrimastBackupTooOld}
         expr: >
           min by (cluster) (abs(time() - last_over_time(trimast_master_last_backup_timestamp_seconds[7d])))
@@ -589,6 +622,18 @@ groups:
         annotations:
           summary: "A job of {{ $labels.cluster }} has been waiting for {{ $value | humanizeDuration }}."
           runbook_url: "docs/guides/runbook.md#trimastjobswaittoolong"
+      - record: trimast:problem
+        labels: {alertname: TrimastServiceLacksInstances}
+        expr: >
+          max by (cluster, name, owner) (trimast_master_service_instances_missing
+          and on (cluster, instance) trimast_log_has_leader == 1)
+      - alert: TrimastServiceLacksInstances
+        expr: trimast:problem{alertname="TrimastServiceLacksInstances"} or trimast:held{alertname="TrimastServiceLacksInstances"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Service {{ $labels.name }} of {{ $labels.cluster }} has fewer instances than are wanted."
+          runbook_url: "docs/guides/runbook.md#trimastservicelacksinstances"
       - record: trimast:problem
         labels: {alertname: TrimastServiceCrashLoops}
         # An instance that has recovered leaves its crash loop after five minutes.

@@ -3,6 +3,8 @@
 from enum import StrEnum
 from typing import Final
 
+from trimast.model.drills import DrillKind
+
 DRILL_PATH: Final = "/v1/drill"
 FREEZE_MIN_S: Final = 2
 """A shorter freeze or isolation might not cause an election."""
@@ -28,4 +30,9 @@ DURATION_BOUNDS_S: Final = {
     TimedFault.FREEZE: (FREEZE_MIN_S, FREEZE_MAX_S),
     TimedFault.STALL_DISK: (STALL_MIN_S, DURATION_MAX_S),
     TimedFault.ISOLATE: (FREEZE_MIN_S, DURATION_MAX_S),
+}
+KINDS: Final = {
+    TimedFault.FREEZE: DrillKind.FREEZE,
+    TimedFault.STALL_DISK: DrillKind.STALL_DISK,
+    TimedFault.ISOLATE: DrillKind.ISOLATE,
 }

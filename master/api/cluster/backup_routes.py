@@ -3,12 +3,12 @@
 import asyncio
 import json
 from collections.abc import Collection
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from aiohttp import web
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from trimast.auth.access_log import record_read
 from trimast.auth.recovery_key import is_recipient
@@ -21,7 +21,11 @@ from trimast.master.recovery.online_backups import (
     BackupSender,
 )
 from trimast.master.registry.access.auth_state import IdentityKey
-from trimast.master.registry.cluster.backups import ReleaseHold, SetRecoveryKey
+from trimast.master.registry.cluster.backups import (
+    ReleaseHold,
+    SetAuthenticationKey,
+    SetRecoveryKey,
+)
 from trimast.master.registry.jobs.records import HoldCause
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streamed_replies import ReplyAborted
@@ -32,6 +36,7 @@ from trimast.master.views.cluster.restore_hold import (
     validate_release,
 )
 from trimast.model.access import Verb
+from trimast.model.agent_backups import AUTHENTICATION_KEY_PATH
 from trimast.net.errors import ErrorCode
 from trimast.net.server.http_server import JSON_LINES, abort_connection
 from trimast.replication.recovery.backup_file import BackupRefused
@@ -62,6 +67,18 @@ class RecoveryKey(Body, frozen=True):
     """
 
     recipient: str
+
+
+class AuthenticationKey(Body, frozen=True):
+    """The key that authenticates backups.
+
+    Attributes:
+        recipient: The public half of the recovery key from which it is derived.
+        key: The key in hexadecimal.
+    """
+
+    recipient: str
+    key: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
 class _JsonLines:
@@ -144,10 +161,14 @@ class BackupRoutes(Struct, frozen=True):
     @route("PUT", "/v1/backups/key", Verb.ADMIN)
     async def set_recovery_key(self, call: Call, body: RecoveryKey) -> None:
         """Encrypt all later backups for another key."""
-        if not is_recipient(body.recipient):
-            # The value is not repeated, since it may be the secret half.
-            raise ApiError(400, "recipient is not a public age key (age1…)")
+        _check_recipient(body.recipient)
         await call.commit(SetRecoveryKey(body.recipient))
+
+    @route("PUT", AUTHENTICATION_KEY_PATH, Verb.ADMIN, has_secret=True)
+    async def set_authentication_key(self, call: Call, body: AuthenticationKey) -> None:
+        """Authenticate the backups for a recovery key. Call this before you set that key."""
+        _check_recipient(body.recipient)
+        await call.commit(SetAuthenticationKey(body.recipient, bytes.fromhex(body.key)))
 
     @route("GET", "/v1/hold", Verb.VIEW)
     async def show_hold(self, call: Call) -> Hold:
@@ -185,3 +206,9 @@ class BackupRoutes(Struct, frozen=True):
             await call.commit(ReleaseHold(batch, is_last=False), is_last=False)
         # The hold ends last, so that a repeated request completes an interrupted one.
         await call.commit(ReleaseHold((), is_last=True))
+
+
+def _check_recipient(recipient: str) -> None:
+    if not is_recipient(recipient):
+        # The value is not repeated, since it may be the secret half.
+        raise ApiError(400, "recipient is not a public age key (age1…)")

@@ -1,54 +1,50 @@
 """The routes through which an operator kills, freezes, stalls or isolates the leader."""
 
 import asyncio
+import json
 import os
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Annotated
 
-import aiohttp
-import structlog
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.allowed_users import allowed_uids, name_of
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
-from trimast.master.api.router import Call, Count, route
+from trimast.master.api.jobs.parser import parse_job
+from trimast.master.api.router import Body, Call, Count, route
+from trimast.master.drills.faults import ANNOUNCEMENTS, STRIKE_DELAY_S
+from trimast.master.drills.runner import DrillRunner, name_canary
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.cluster.failovers import (
-    BeginDiskDrill,
-    BeginDrill,
-    BeginIsolationDrill,
-)
+from trimast.master.registry.cluster.drill_records import DrillPlan
+from trimast.master.registry.cluster.drills import AcknowledgeDrill, StartDrill
+from trimast.master.registry.cluster.failovers import BeginDrill
+from trimast.master.registry.command import Command
 from trimast.master.registry.request_outcomes import RequestOutcome
-from trimast.master.registry.versions import validate_supported
-from trimast.master.server.health import MasterHealth
-from trimast.master.server.leader_changes import LeaderChanges
-from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
-from trimast.master.server.supervision import Supervision
+from trimast.master.views.cluster.drills import drill_row, summarize_drills
 from trimast.model.access import Verb
+from trimast.model.canary import describe_canary
+from trimast.model.drills import (
+    DRILLS_PATH,
+    DURATIONS_S,
+    TASKS_DEFAULT,
+    TASKS_MAX,
+    DrillKind,
+    DrillRow,
+    DrillSummary,
+    parse_drill_schedule,
+)
 from trimast.model.identity import is_name
 from trimast.model.ids import JobName, MasterId
-from trimast.net.client.http_peer import HttpPeer, detail_in
-from trimast.net.client.sessions import create_session
-from trimast.net.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
-from trimast.replication.node.raft_log import RaftLog
-
-log = structlog.get_logger()
-
-MASTERS_MIN: Final = 3
-PROBE_TIMEOUT_S: Final = 2.0
-STRIKE_DELAY_S: Final = 0.02
-"""The time allowed for sending the response."""
-_ANNOUNCEMENTS: Final[Mapping[TimedFault, type[BeginDrill]]] = {
-    TimedFault.FREEZE: BeginDrill,
-    TimedFault.STALL_DISK: BeginDiskDrill,
-    TimedFault.ISOLATE: BeginIsolationDrill,
-}
+from trimast.model.policy import ClusterPolicy
+from trimast.net.drill import DRILL_PATH, DURATION_BOUNDS_S, KINDS, TimedFault
+from trimast.process.clock import wall_ms
 
 
 def parse_drill(leader: MasterId, durations_s: Mapping[TimedFault, int], canary: str) -> BeginDrill:
@@ -64,23 +60,53 @@ def parse_drill(leader: MasterId, durations_s: Mapping[TimedFault, int], canary:
     min_s, max_s = DURATION_BOUNDS_S[fault]
     if not min_s <= durations_s[fault] <= max_s:
         raise ApiError(400, f"{fault} must be 0, or from {min_s} to {max_s}")
-    return _ANNOUNCEMENTS[fault](leader, durations_s[fault], JobName(canary))
+    return ANNOUNCEMENTS[KINDS[fault]](leader, durations_s[fault], JobName(canary))
 
 
-def validate_quorum(errors: Mapping[str, str | None], *, is_changing: bool) -> str | None:
-    """Return why the loss of the leader could cost the quorum, or None.
+class DrillRequest(Body, frozen=True):
+    """A drill to start.
 
-    Args:
-        errors: Why each follower is unhealthy, or None if it is healthy.
+    Attributes:
+        confirm: The name of the cluster.
+        kind: The fault of the leader.
+        seconds: The duration of a fault other than a kill. Each kind has a default.
+        tasks: The number of instances of each canary job.
+        role: The role of the canary jobs; by default, that of your jobs.
     """
-    if len(errors) + 1 < MASTERS_MIN:
-        return f"a drill needs at least {MASTERS_MIN} masters; there are {len(errors) + 1}"
-    for name, error in errors.items():
-        if error is not None:
-            return f"{name} is not ready: {error}; see: trimast status"
-    if is_changing:
-        return "the set of masters is changing; see: trimast master list"
-    return None
+
+    confirm: str
+    kind: DrillKind = DrillKind.KILL
+    seconds: int | None = None
+    tasks: Annotated[int, Meta(ge=1, le=TASKS_MAX)] = TASKS_DEFAULT
+    role: Annotated[str, Meta(max_length=256)] = ""
+
+
+class DrillListing(Struct, frozen=True):
+    """The latest drills.
+
+    Attributes:
+        drills: Up to 50 drills, newest first.
+        summary: The last proof, and the state of the schedule.
+    """
+
+    drills: list[DrillRow]
+    summary: DrillSummary
+
+
+def plan_drill(request: DrillRequest, role: str) -> DrillPlan:
+    """Return the plan for a request, or raise ApiError."""
+    duration_s = DURATIONS_S[request.kind] if request.seconds is None else request.seconds
+    bounds_s = {KINDS[fault]: bounds for fault, bounds in DURATION_BOUNDS_S.items()}
+    min_s, max_s = bounds_s.get(request.kind, (0, 0))
+    if not min_s <= duration_s <= max_s:
+        raise ApiError(400, f"seconds: must be from {min_s} to {max_s} for {request.kind}")
+    plan = DrillPlan(request.kind, duration_s, name_canary(), request.tasks, role)
+    fields = describe_canary(plan.canary, "true", count=plan.tasks, role=role, time_limit_s=1)
+    try:
+        parse_job(json.dumps(fields))
+    except ValueError as error:
+        raise ApiError(400, str(error)) from None
+    return plan
 
 
 class DrillState(Struct, frozen=True):
@@ -115,13 +141,39 @@ class DrillRoutes(Struct):
     """
 
     cluster: str
-    leader_check: LeaderCheck
-    changes: LeaderChanges
-    supervision: Supervision
-    raft_log: RaftLog
-    health: MasterHealth
+    runner: DrillRunner
+    policy: Callable[[], ClusterPolicy]
     local_dir: Path | None
-    _is_busy: bool = False
+
+    @route("GET", DRILLS_PATH, Verb.VIEW)
+    async def list_drills(self, call: Call) -> DrillListing:
+        """List the latest drills."""
+        registry = call.registry
+        schedule = parse_drill_schedule(self.policy().drill_schedule)
+        rows = [drill_row(registry, record) for record in reversed(registry.drills.records)]
+        return DrillListing(rows, summarize_drills(registry, schedule, wall_ms()))
+
+    async def _replay_start(self, call: Call, _outcome: RequestOutcome) -> DrillRow:
+        return _find_row(call, call.outcome_index)
+
+    @route("POST", DRILLS_PATH, Verb.OPERATE, replay=_replay_start)
+    async def start_drill(self, call: Call, body: DrillRequest) -> DrillRow:
+        """Start a drill unless that is unsafe. The masters run canary jobs, and judge them."""
+        self._check_confirmation(body.confirm)
+        principal = current_principal()
+        role = body.role
+        if not role and principal.grant is not None:
+            role = principal.grant.default_role(principal.name)
+        plan = plan_drill(body, role)
+        command = StartDrill(plan)
+        if error := await self.runner.validate(call.leader, plan):
+            raise _refuse(command, error)
+        return _find_row(call, (await call.commit(command)).index)
+
+    @route("POST", DRILLS_PATH + "/acknowledge", Verb.OPERATE)
+    async def acknowledge_drill(self, call: Call) -> None:
+        """Confirm that you have seen a failed drill, which resumes the schedule."""
+        await call.commit(AcknowledgeDrill())
 
     @route("GET", DRILL_PATH, Verb.OPERATE)
     async def check_drill(
@@ -142,8 +194,8 @@ class DrillRoutes(Struct):
             canary: The name of a job. Drills that name another are refused while it runs.
         """
         drill = self._parse(freeze_s, stall_disk_s, isolate_s, canary)
-        obstacle = await self._validate(call.leader, drill)
-        return self._describe(call.leader, obstacle, await self._validate_masters())
+        obstacle = await self.runner.faults.validate_fault(call.leader, drill)
+        return self._describe(call.leader, obstacle, await self.runner.faults.validate_masters())
 
     async def _replay_drill(self, call: Call, _outcome: RequestOutcome) -> DrillState:
         return self._describe(call.leader, None, None)
@@ -161,6 +213,8 @@ class DrillRoutes(Struct):
     ) -> DrillState:
         """Cause a fault of the leader right after the response, unless that is unsafe.
 
+        Unlike `POST /v1/drills`, this runs no canary jobs, and records no verdict.
+
         Args:
             confirm: The name of the cluster.
             freeze_s: The seconds for which the leader is frozen. Without a duration, it is killed.
@@ -169,16 +223,11 @@ class DrillRoutes(Struct):
             canary: The name of a job. Drills that name another are refused while it runs.
         """
         drill = self._parse(freeze_s, stall_disk_s, isolate_s, canary)
-        if confirm != self.cluster:
-            raise ApiError(400, f"confirm must be the name of this cluster, {self.cluster}")
-        if self._is_busy:
-            raise _refuse(drill, "another drill is in progress")
-        self._is_busy = True
-        try:
-            await self._begin(call, drill)
-        except BaseException:
-            self._is_busy = False
-            raise
+        self._check_confirmation(confirm)
+        by = current_principal().by
+        announce = partial(call.submit, lambda number: CommandRequested(number, drill, by))
+        if error := await self.runner.faults.cause(call.leader, drill, announce):
+            raise _refuse(drill, error)
         return self._describe(call.leader, None, None)
 
     # Only the master that a user connects to can tell the Unix user, so it checks that first. On a
@@ -203,75 +252,17 @@ class DrillRoutes(Struct):
             TimedFault.STALL_DISK: stall_disk_s,
             TimedFault.ISOLATE: isolate_s,
         }
-        return parse_drill(self.leader_check.directory.own_id, durations_s, canary)
+        return parse_drill(self.runner.faults.leader_check.directory.own_id, durations_s, canary)
 
-    async def _begin(self, call: Call, drill: BeginDrill) -> None:
-        error = await self._validate(call.leader, drill) or await self._validate_masters()
-        if error is None and not drill.duration_s:
-            try:
-                await asyncio.to_thread(self.supervision.prepare_kill)
-            except OSError as failure:
-                error = f"{drill.master_id} would not come back: {failure}"
-        if error is not None:
-            raise _refuse(drill, error)
-        # The commit puts the drill into the audit logs of all masters before anything happens.
-        by = current_principal().by
-        await call.submit(lambda number: CommandRequested(number, drill, by))
-        log.warning("drill_started", action=str(drill), by=by)
-        asyncio.get_running_loop().call_later(STRIKE_DELAY_S, self._strike, drill)
-
-    def _strike(self, drill: BeginDrill) -> None:
-        try:
-            if isinstance(drill, BeginDiskDrill):
-                self.raft_log.stall_disk(drill.duration_s)
-            elif isinstance(drill, BeginIsolationDrill):
-                self.raft_log.isolate(drill.duration_s)
-            elif drill.duration_s:
-                self.supervision.freeze(drill.duration_s)
-            else:
-                self.supervision.kill()
-        except OSError as error:
-            log.error("drill_failed", error=str(error))
-        self._is_busy = False
-
-    async def _validate(self, leader: ActiveLeader, drill: BeginDrill) -> str | None:
-        """Return why this master cannot be drilled now, or None."""
-        last = self.changes.drill
-        if last is not None and last.canary != drill.canary:
-            # A client that was killed leaves its canary behind, so the claim also expires.
-            job = leader.state.registry.jobs.records.get(last.canary)
-            is_recent = leader.clock_ms() - self.changes.drill_at_ms < RECOVERY_MAX_S * 1000
-            if is_recent and job is not None and job.ended_at_ms is None and not job.cancelled:
-                return f"another drill is in progress, with the canary job {last.canary}"
-        if isinstance(drill, BeginDiskDrill | BeginIsolationDrill):
-            return validate_supported(drill, self.raft_log.membership().command_versions)
-        if drill.duration_s:
-            return self.supervision.validate_freeze()
-        return await asyncio.to_thread(self.supervision.validate_kill)
-
-    async def _validate_masters(self) -> str | None:
-        # A master whose disk has just begun to stall still looks healthy.
-        clock_ms = self.leader_check.leadership.registry_log.clock.read()
-        if (drill := self.changes.find_active_drill(clock_ms)) is not None:
-            return f"the fault of the last drill has not ended yet ({drill})"
-        directory = self.leader_check.directory
-        replicated_log = self.leader_check.replicated_log
-        followers = [member for member in self.health.members() if member.id != directory.own_id]
-        # Only a follower itself knows whether it has the files of jobs.
-        async with create_session(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session:
-            peers = [directory.master_at(follower.http) for follower in followers]
-            results = await asyncio.gather(*(_probe(session, peer) for peer in peers))
-        errors = {
-            follower.id: follower.error or result
-            for follower, result in zip(followers, results, strict=True)
-        }
-        return validate_quorum(errors, is_changing=bool(replicated_log.membership().learners))
+    def _check_confirmation(self, confirm: str) -> None:
+        if confirm != self.cluster:
+            raise ApiError(400, f"confirm must be the name of this cluster, {self.cluster}")
 
     def _describe(self, leader: ActiveLeader, obstacle: str | None, risk: str | None) -> DrillState:
-        failover = self.changes.failover
+        failover = self.runner.faults.changes.failover
         return DrillState(
             cluster=self.cluster,
-            leader=self.leader_check.directory.own_id,
+            leader=self.runner.faults.leader_check.directory.own_id,
             epoch=leader.state.epoch,
             obstacle=obstacle or "",
             quorum_risk=risk or "",
@@ -281,7 +272,14 @@ class DrillRoutes(Struct):
         )
 
 
-def _refuse(drill: BeginDrill, error: str) -> ApiError:
+def _find_row(call: Call, index: int) -> DrillRow:
+    for record in call.registry.drills.records:
+        if record.index == index:
+            return drill_row(call.registry, record)
+    raise ApiError(404, "the masters no longer know this drill; see: trimast drill list")
+
+
+def _refuse(drill: Command, error: str) -> ApiError:
     record_refused(str(drill), error)
     return ApiError(409, error)
 
@@ -294,14 +292,3 @@ def is_owner(transport: asyncio.BaseTransport | None) -> bool:
         return False
     uid = ConnectionOwners().uid(peer[:2], transport.get_extra_info("sockname")[:2])
     return uid in allowed_uids(())
-
-
-async def _probe(session: aiohttp.ClientSession, master: HttpPeer) -> str | None:
-    """Return why a master is not ready, or None."""
-    try:
-        async with session.get(master.url("/ready"), **master.options) as response:
-            if response.status == 200:
-                return None
-            return detail_in(await response.read())
-    except aiohttp.ClientError, TimeoutError:
-        return f"it does not respond at {master}"

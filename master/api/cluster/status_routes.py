@@ -25,7 +25,7 @@ from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.scheduler.failed_starts import find_blamed_start
 from trimast.master.recovery.backup_credentials import BackupCredentials
-from trimast.master.recovery.online_backups import BackupSource, backup_error
+from trimast.master.recovery.online_backups import BackupSource, backup_error, list_backup_holders
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.master.registry.cluster.autopilot import list_roster
 from trimast.master.registry.records import AgentRecord
@@ -33,14 +33,20 @@ from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.policy import CurrentPolicy
+from trimast.master.server.service_watch import ServiceWatch
+from trimast.master.server.shared_services import SharedServices
+from trimast.master.server.unsent_orders import UnsentOrders
 from trimast.master.views.access.orphans import count_orphans
 from trimast.master.views.cluster.agent_addresses import AgentAddresses
 from trimast.master.views.cluster.agent_health import describe_health, is_rejected
+from trimast.master.views.cluster.drills import summarize_drills
 from trimast.master.views.cluster.results import summarize_scarce
-from trimast.master.views.jobs.health import summarize_jobs
+from trimast.master.views.cluster.templates import find_stale_templates
+from trimast.master.views.jobs.health import FAILING_JOBS_MAX, summarize_jobs
 from trimast.master.views.rows import disk_use_of, machine_report_of
 from trimast.model.access import Verb
 from trimast.model.disk_use import UserDiskUse
+from trimast.model.drills import parse_drill_schedule
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
 from trimast.model.policy import BACKUP_CREDENTIALS
@@ -93,6 +99,14 @@ class CallerPermissions(Struct, frozen=True):
     may_kill_leader: bool
 
 
+class Findings(Struct, frozen=True):
+    """The parts of a master that notice problems of which the registry knows nothing."""
+
+    services: ServiceWatch
+    unsent_orders: UnsentOrders
+    shared: SharedServices
+
+
 class StatusRoutes:
     """The routes for the status of a master and of its cluster.
 
@@ -113,7 +127,9 @@ class StatusRoutes:
         policy: CurrentPolicy,
         backup_source: BackupSource,
         backup_credentials: BackupCredentials,
+        findings: Findings,
     ) -> None:
+        self._findings = findings
         self._policy = policy
         self._backup_source = backup_source
         self._backup_credentials = backup_credentials
@@ -170,6 +186,7 @@ class StatusRoutes:
             can_commit=status.can_commit,
             files_error=self._health.validate_files() or "",
             ignored_settings=self._list_ignored_settings(),
+            port_error=self._findings.shared.error,
         )
 
     def _list_ignored_settings(self) -> dict[str, str]:
@@ -192,6 +209,7 @@ class StatusRoutes:
         agents = await self._summarize_agents()
         registry = self._reader.registry
         interval_ms = self._policy.read().backup_interval_ms
+        recipient = registry.backups.recipient
         backups = BackupSummary(
             made_at_ms=registry.backups.made_at_ms or None,
             made_by=registry.backups.made_by,
@@ -199,10 +217,14 @@ class StatusRoutes:
             error=backup_error(self._backup_source),
             interval_ms=interval_ms if self._config.backup_dir else None,
             is_restore_held=registry.restore.is_held,
+            holders=list_backup_holders(registry),
+            on_agents_at_ms=registry.agent_backups.made_at_ms or None,
+            lacks_authentication=bool(recipient) and not registry.agent_backups.find_key(recipient),
         )
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
         leader = self._leader_check.leadership.leader
         scarce = [] if leader is None else summarize_scarce(leader.state)
+        schedule = parse_drill_schedule(self._policy.read().drill_schedule)
         return ClusterSummary(
             agents=agents,
             jobs=redact_summary(registry, summarize_jobs(registry, self._clock_ms())),
@@ -228,6 +250,13 @@ class StatusRoutes:
             ],
             scarce_checkpoints=0 if leader is None else len(leader.state.evacuation.without_target),
             keeps_unknown_results=bool(registry.restore.gaps),
+            drills=summarize_drills(registry, schedule, wall_ms()),
+            short_services=[
+                replace(service, name=show_name(registry, JobName(service.name)))
+                for service in self._findings.services.short[:FAILING_JOBS_MAX]
+            ],
+            stale_templates=find_stale_templates(registry.access, self._health.list_hosts()),
+            unsent_order=self._findings.unsent_orders.describe_last(registry.epoch),
         )
 
     def _find_last_decision(self) -> AutopilotDecision | None:

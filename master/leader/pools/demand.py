@@ -158,6 +158,9 @@ def _place_job(
     record = state.registry.jobs.records.get(name)
     if record is None or record.held:
         return
+    if state.registry.drills.is_canary(name):
+        trial.can_help = True  # The next job of its class may need a machine.
+        return
     versions = [record] if is_update else split_by_version(state.registry.jobs, record)
     for version in versions:
         if name in state.registry.jobs.records:  # It may be removed between steps.

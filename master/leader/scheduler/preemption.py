@@ -91,6 +91,8 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
             scheduler.queue.of(role, UserLimitFilter(state, role).admits), JOBS_PER_ROLE_MAX
         )
         for job in filter(None, map(jobs.records.get, names)):
+            if state.registry.drills.is_canary(job.info.name):
+                continue
             priority = job.info.policy.priority
             may_be_owed = is_short or job.info.name in scheduler.lost.replaceable
             if not may_be_owed and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:

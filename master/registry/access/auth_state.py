@@ -26,6 +26,7 @@ from trimast.model.access import (
 )
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
+from trimast.model.agent_backups import BackupHolders
 from trimast.model.identity import MASTERS_ROOT, ROOT_USER, IdentityKind
 from trimast.model.ids import JobName
 from trimast.model.passwords import Passwords
@@ -143,6 +144,7 @@ class AccessState(Struct):
         revoked_masters: Keys that are excluded from Raft, newest last. Unknown keys are allowed,
             because a master that was down for long does not know who has joined since.
         retired_masters: The ids of revoked masters, newest last. They are not given out again.
+        backup_holders: The agents that keep the newest backups. All agents are told.
         retired_hosts: The host of each master that was revoked, by which a
             lockout finds the agent on the same machine.
         revoked_users: The time of each revocation, by the leader's clock. These names still own
@@ -179,6 +181,7 @@ class AccessState(Struct):
     lockout: LockoutRecord | None = None
     handovers: dict[JobName, Handover] = field(default_factory=dict)
     retired_hosts: dict[str, str] = field(default_factory=dict)
+    backup_holders: BackupHolders | None = None
     origins: dict[IdentityKey, TemplateOrigin] = field(default_factory=dict)
     shut_out: dict[IdentityKey, None] = field(default_factory=dict)
     unstarted_masters: dict[str, None] = field(default_factory=dict)
@@ -295,6 +298,8 @@ class AccessState(Struct):
                 tuple(self.accounts.values()),
                 self.revoked_masters,
                 tuple(self.handovers.values()),
+                cluster_names=tuple(self.list_cluster_names()),
+                backup_holders=self.backup_holders,
             )
         return self._rules
 
@@ -505,4 +510,5 @@ class AccessState(Struct):
             group_grants=dict(self.group_grants),
             members=dict(self.members),
             renewals=dict(self.renewals),
+            backup_holders=self.backup_holders,
         )

@@ -6,6 +6,8 @@ The leader validates values. `apply` does not, because a later release may have 
 from collections.abc import Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.registry.access.auth import LOCKOUT_IN_PROGRESS
 from trimast.master.registry.access.secrets import SetSecret
 from trimast.master.registry.command import Command, Commit
@@ -49,6 +51,8 @@ class AdoptPolicy(Command):
             # If there is no room for the secret, masters keep using their own keys.
             SetSecret(BACKUP_SECRET, self.sealed_credentials, is_text=True).apply(state, commit)
         state.policy = self.policy
+        for name, _ in self.policy.values:
+            _note_change(state, name, commit)
         return APPLIED
 
     def __str__(self) -> str:
@@ -86,6 +90,7 @@ class SetPolicy(Command):
             values[self.name] = self.value
         conflicts = tuple(pair for pair in state.policy.conflicts if pair[0] != self.name)
         state.policy = PolicyRecord(tuple(sorted(values.items())), conflicts)
+        _note_change(state, self.name, commit)
         return APPLIED
 
     def _set_secret(self, state: RegistryState, commit: Commit) -> Outcome:
@@ -104,6 +109,11 @@ class SetPolicy(Command):
     @property
     def since(self) -> int:
         return find_setting_version(self.name)
+
+
+def _note_change(state: RegistryState, name: str, commit: Commit) -> None:
+    if name == "drill_schedule":  # No drill was due before.
+        state.drills = replace(state.drills, scheduled_at_ms=commit.at_ms)
 
 
 def merge_files(files: Mapping[str, Mapping[str, SettingValue]]) -> PolicyRecord:

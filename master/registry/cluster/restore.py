@@ -13,10 +13,13 @@ from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading, ClusterMs
+from trimast.master.registry.cluster.drill_records import DrillResult
+from trimast.master.registry.cluster.drills import finish_open_drill
 from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
-from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
+from trimast.master.registry.records import AgentBackupRecord, BackupRecord, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
+from trimast.model.drills import DrillStage
 from trimast.model.ids import JobName
 from trimast.model.task_lifecycle import TaskState
 
@@ -28,6 +31,7 @@ ATTEMPT_MS: Final = 1_000
 HELD_BY_RESTORE: Final = (
     "the cluster was restored from a backup, and this job may have run since (trimast hold list)"
 )
+_INTERRUPTED_DRILL: Final = DrillResult(DrillStage.SKIPPED, "the cluster was restored meanwhile")
 
 
 def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnapshot:
@@ -45,6 +49,7 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         header=replace(kept.header, epoch=epoch, leader_id=None),
         clock=clock,
         survivors=[],
+        drills=finish_open_drill(kept.drills, _INTERRUPTED_DRILL, now_ms),
         slurm_ids=slurm_ids,
         # A task may have written to a volume since, so none may be created again.
         job_volumes=[replace(volume, has_data=True) for volume in kept.job_volumes],
@@ -81,6 +86,8 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
             kept.restore, is_held=True, backup_at_ms=backup_at_ms, base_index=base_index
         ),
         backups=BackupRecord(kept.backups.recipient),
+        agent_backups=AgentBackupRecord(kept.agent_backups.authentication_keys),
+        backup_holders=None,
     )
 
 

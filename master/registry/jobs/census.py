@@ -73,10 +73,12 @@ class JobCensus(Struct):
         return self.cohorts.get(cohort.band, {}).get(cohort, {})
 
     def find_oldest_untried(self) -> JobName | None:
-        if not self.untried:
-            return None
-        submitted_ms = self.untried[min(self.untried)]
-        return min(submitted_ms, key=submitted_ms.__getitem__)
+        """Return the oldest batch job in `untried`. A service is judged by its instances."""
+        for period in sorted(self.untried):
+            submitted_ms = self.untried[period]
+            if names := [name for name in submitted_ms if name not in self.services]:
+                return min(names, key=submitted_ms.__getitem__)
+        return None
 
     def add_definition(self, job: JobRecord) -> None:
         """Index what changes only with the versions of a job, its owner or its end."""

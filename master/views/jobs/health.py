@@ -10,6 +10,7 @@ from trimast.master.registry.jobs.records import CronState, Instance, JobRecord,
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.access.orphans import is_forbidden
 from trimast.master.views.jobs.failure_groups import name_instance
+from trimast.master.views.services.shortages import has_served
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -160,7 +161,12 @@ def find_failure(registry: RegistryState, job: JobRecord, now_ms: int | None) ->
         ):
             reason = f"crash loop: {failures} consecutive failures; {instance.last_failure}"
             return FailingJob(
-                job.info.name, job.owner, FailureKind.CRASH_LOOP, reason, job.info.name
+                name=job.info.name,
+                owner=job.owner,
+                kind=FailureKind.CRASH_LOOP,
+                reason=reason,
+                failed_job=job.info.name,
+                is_problem=has_served(registry, job),
             )
     if job.update_error:
         return FailingJob(

@@ -30,6 +30,7 @@ from trimast.master.views.jobs.health import describe_skips, describe_wait, find
 from trimast.master.views.jobs.report import started_at_ms
 from trimast.master.views.services.addresses import InstanceAddress, address_of, serving_task
 from trimast.master.views.services.rollouts import Rollout, describe_rollout
+from trimast.master.views.services.shortages import find_shortage
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, items_of, ports_of, task_id_of
 from trimast.model.jobs.items import Parameter
@@ -38,6 +39,7 @@ from trimast.model.jobs.scarcity import Scarcity, describe_scarcity
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.strings import pluralize
+from trimast.model.task_lifecycle import TaskState
 
 HIDDEN_FAILURES: Final = "it has failures, whose messages need the permission logs"
 
@@ -337,11 +339,26 @@ def _describe_progress(registry: RegistryState, job: JobRecord, *, with_messages
     reasons.append(describe_wait(registry, job, with_messages=with_messages))
     if registry.jobs.is_copying(job):
         reasons.append("it finishes once its results are on two agents")
+    if job.info.policy.is_service and not any(reasons):
+        reasons.append(_describe_shortage(registry, job))
     if lost := registry.jobs.count_lost(job.info.name):
         reasons.append(f"every copy of {pluralize(lost, 'result')} is damaged or missing")
         if job.ended_at_ms is not None and not job.info.policy.is_at_most_once:
             reasons.append(f"see: trimast job retry --lost {job.info.name}")
     return "; ".join(filter(None, reasons))
+
+
+def _describe_shortage(registry: RegistryState, job: JobRecord) -> str:
+    """Return what a service lacks, or "" if its missing instances are just starting."""
+    shortage = find_shortage(registry, job, _number_healthy(registry, job))
+    if shortage is None:
+        return ""
+    name = job.info.name
+    starting = sum(
+        instance.is_running and registry.task_of_instance(name, number).state is TaskState.STAGING
+        for number, instance in registry.jobs.instances.get(name, {}).items()
+    )
+    return str(shortage) if shortage.serving + starting < shortage.wanted else ""
 
 
 def _number_healthy(registry: RegistryState, job: JobRecord) -> int:

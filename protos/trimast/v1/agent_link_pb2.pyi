@@ -1414,6 +1414,8 @@ class AccessRules(_message.Message):
     ACCOUNTS_FIELD_NUMBER: _builtins.int
     REVOKED_MASTERS_FIELD_NUMBER: _builtins.int
     HANDOVERS_FIELD_NUMBER: _builtins.int
+    CLUSTER_NAMES_FIELD_NUMBER: _builtins.int
+    BACKUP_HOLDERS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
@@ -1433,6 +1435,12 @@ class AccessRules(_message.Message):
 
     @_builtins.property
     def handovers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Handover]: ...
+    @_builtins.property
+    def cluster_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The DNS names of the masters, each as host:port."""
+
+    @_builtins.property
+    def backup_holders(self) -> Global___BackupHolders: ...
     def __init__(
         self,
         *,
@@ -1444,14 +1452,62 @@ class AccessRules(_message.Message):
         accounts: _abc.Iterable[Global___UnixAccount] | None = ...,
         revoked_masters: _abc.Iterable[_builtins.bytes] | None = ...,
         handovers: _abc.Iterable[Global___Handover] | None = ...,
+        cluster_names: _abc.Iterable[_builtins.str] | None = ...,
+        backup_holders: Global___BackupHolders | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup_holders", b"backup_holders"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "grants", b"grants", "handovers", b"handovers", "has_more", b"has_more", "identities", b"identities", "revoked_masters", b"revoked_masters", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "backup_holders", b"backup_holders", "cluster_names", b"cluster_names", "grants", b"grants", "handovers", b"handovers", "has_more", b"has_more", "identities", b"identities", "revoked_masters", b"revoked_masters", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AccessRules: _TypeAlias = AccessRules  # noqa: Y015
+
+@_typing.final
+class BackupHolders(_message.Message):
+    """The agents that keep the newest backups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Holder(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        AGENT_ID_FIELD_NUMBER: _builtins.int
+        HOST_FIELD_NUMBER: _builtins.int
+        agent_id: _builtins.str
+        host: _builtins.str
+        def __init__(
+            self,
+            *,
+            agent_id: _builtins.str = ...,
+            host: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "host", b"host"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    SINCE_FIELD_NUMBER: _builtins.int
+    AGENTS_FIELD_NUMBER: _builtins.int
+    since: _builtins.str
+    """The name of the first backup that exactly these agents have taken."""
+    @_builtins.property
+    def agents(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackupHolders.Holder]: ...
+    def __init__(
+        self,
+        *,
+        since: _builtins.str = ...,
+        agents: _abc.Iterable[Global___BackupHolders.Holder] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "since", b"since"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BackupHolders: _TypeAlias = BackupHolders  # noqa: Y015
 
 @_typing.final
 class Handover(_message.Message):

@@ -44,6 +44,7 @@ class MachineCluster:
         self.bed = bed
         self.records = Records(bed.outside)
         self.masters: list[Machine] = []
+        self.init_output = ""
         self._agent_token = ""
 
     def start(self, masters: int = 1, *, has_short_timeouts: bool = False) -> None:
@@ -55,8 +56,8 @@ class MachineCluster:
             machine.boot()
             self.masters.append(machine)
         first = self.masters[0]
-        printed = first.run(f"trimast init --cluster {_NAME} --address {first.address}")
-        master_token, self._agent_token = TOKEN.findall(printed)
+        self.init_output = first.run(f"trimast init --cluster {_NAME} --address {first.address}")
+        master_token, self._agent_token = TOKEN.findall(self.init_output)
         for machine in self.masters[1:]:
             machine.run(join_command(machine, master_token))
         self.add_user(ADMIN, "admin")

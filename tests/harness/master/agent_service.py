@@ -16,6 +16,7 @@ from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import IdleStreams, Streams
+from trimast.master.server.unsent_orders import UnsentOrders
 from trimast.model.agent_link import Hello, Order
 from trimast.protos.trimast.v1 import agent_link_pb2
 from trimast.protos.trimast.v1.cluster_pb2 import GetLeaderReply
@@ -34,6 +35,7 @@ class Master:
         directory: Any = SimpleNamespace(own_id="m1")
         leadership: Any = SimpleNamespace(leader=leader, submit=leader.submit)
         leader_check = LeaderCheck(leadership, directory, leader)
+        self.unsent = UnsentOrders(CollectorRegistry())
         self.service = AgentService(
             leader_check,
             self.links,
@@ -43,6 +45,7 @@ class Master:
             RegistryState(),
             lambda order: order,
             key_digest=b"",
+            unsent=self.unsent,
         )
 
     async def talk(

@@ -65,10 +65,19 @@ from trimast.master.registry.cluster.agents import (
 )
 from trimast.master.registry.cluster.autopilot import ConfigureAutopilot, RecordAutopilotDecision
 from trimast.master.registry.cluster.backups import (
+    RecordAgentBackup,
     RecordBackup,
     RecordBackupFailure,
     ReleaseHold,
+    SetAuthenticationKey,
     SetRecoveryKey,
+)
+from trimast.master.registry.cluster.drill_records import DrillPlan, DrillResult
+from trimast.master.registry.cluster.drills import (
+    AcknowledgeDrill,
+    FinishDrill,
+    RecordDrillFault,
+    StartDrill,
 )
 from trimast.master.registry.cluster.failovers import (
     BeginDiskDrill,
@@ -145,7 +154,10 @@ from trimast.master.registry.services.survivors import RecordSurvivors
 from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import AuthorityRecord
 from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
+from trimast.model.agent_backups import BackupHolder
+from trimast.model.canary import Damage
 from trimast.model.command import CommandInfo
+from trimast.model.drills import DrillKind, DrillStage
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.info import JOBS, TimeLimitChange
@@ -335,6 +347,12 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishLockout(AuthorityRecord(b"new", b"sealed")),
     RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),
     RecordBackupFailure(MasterId("m1"), "the disk is full"),
+    SetAuthenticationKey("age1recipient", b"key"),
+    RecordAgentBackup("blue_7_9.backup", (BackupHolder(AGENT, "host-1"),), 120_000, b"facts"),
+    StartDrill(DrillPlan(DrillKind.FREEZE, 5, JobName("drill-1"), 2, "eng", 60_000)),
+    RecordDrillFault(7, (("a",), ("b",))),
+    FinishDrill(7, DrillResult(DrillStage.FAILED, "why", Damage(1, 2, 3), 4, 5, 6)),
+    AcknowledgeDrill(),
     ReleaseHold((JobName("train"),), is_last=True),
     SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
     DeleteSecret(SecretKey("PASSWORD", role="eng")),

@@ -112,7 +112,7 @@ def test_a_master_takes_authorities_from_its_log_only_after_it_has_caught_up(
     monkeypatch.setattr(certificates, "refresh_certificate", refresh_and_record)
 
     async def story() -> None:
-        running = asyncio.create_task(access.run(lambda _event: None, log))
+        running = asyncio.create_task(access.run(lambda _event: None, log, RegistryState()))
         state.authorities = (record_of("retired"),)
         access.on_snapshot_installed(1, at_ms=0)
         await until(lambda: len(trusted) == 1)
@@ -141,7 +141,9 @@ def test_a_master_refuses_peers_of_a_replaced_authority_only_after_it_has_caught
     async def story() -> None:
         sessions_checked = asyncio.Event()
         access.revoked = sessions_checked.set
-        running = asyncio.create_task(access.run(lambda _event: None, FakeAppliedLog()))
+        running = asyncio.create_task(
+            access.run(lambda _event: None, FakeAppliedLog(), RegistryState())
+        )
         await until(sessions_checked.is_set)
         running.cancel()
 
@@ -167,7 +169,9 @@ def test_a_new_master_refuses_everybody_until_it_has_caught_up(
             access.principal_of(call)
         caught_up = asyncio.Event()
         access.revoked = caught_up.set
-        running = asyncio.create_task(access.run(lambda _event: None, FakeAppliedLog()))
+        running = asyncio.create_task(
+            access.run(lambda _event: None, FakeAppliedLog(), RegistryState())
+        )
         await until(caught_up.is_set)
         assert access.principal_of(call).name == "caller"
         running.cancel()

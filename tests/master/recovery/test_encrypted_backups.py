@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
+from pyrage import x25519
 
 from tests.harness.clients.command import CommandResult
 from tests.harness.leader.job_cluster import JobCluster
@@ -22,7 +23,7 @@ from tests.harness.master.stored_cluster import THREE, run
 from trimast.auth.authority import Authority, Seal, sealed_authority
 from trimast.auth.certificates import key_digest
 from trimast.auth.own_identity import OwnIdentity
-from trimast.auth.recovery_key import new_recovery_key
+from trimast.auth.recovery_key import expects_authentication, new_recovery_key
 from trimast.auth.replacement import has_successor_of
 from trimast.master.auth import audit
 from trimast.master.auth.guard import MasterAccess
@@ -31,7 +32,7 @@ from trimast.master.recovery.archive import ArchiveWriter
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
 from trimast.master.recovery.encryption import decrypt_parts, encrypt_parts, read_keys
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
+from trimast.master.registry.records import AgentBackupRecord, BackupRecord, SecretKey, SecretRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.policy import CurrentPolicy
@@ -45,6 +46,7 @@ from trimast.model.access import (
 )
 from trimast.model.command import STORED_FILE_URI, Uri
 from trimast.model.identity import Identity, IdentityKind
+from trimast.model.releases import COMMAND_VERSION
 from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused
 
 KEY = new_recovery_key()
@@ -54,7 +56,7 @@ CONTENT = os.urandom(1_500_000)
 SHA256 = hashlib.sha256(CONTENT).hexdigest()
 
 
-def a_registry() -> RegistryState:
+def a_registry(authentication_key: bytes = KEY.authentication_key) -> RegistryState:
     cluster = JobCluster()
     cluster.submit(env={"PASSWORD": "swordfish"})
     state, job = cluster.registry, cluster.job()
@@ -74,6 +76,7 @@ def a_registry() -> RegistryState:
     state.access.revoked_users["mallory"] = 1
     state.secrets[SECRET] = SecretRecord(SECRET, SEAL.close(b"hunter2"), True, 1, 0, "alice")
     state.backups = BackupRecord(KEY.recipient)
+    state.agent_backups = AgentBackupRecord(((KEY.recipient, authentication_key),))
     return state
 
 
@@ -83,9 +86,16 @@ class Site:
 
     root: Path
 
-    def back_up(self, seal_key: bytes = SEAL.key, made_at_ms: int = 1_000) -> Path:
+    def back_up(
+        self,
+        seal_key: bytes = SEAL.key,
+        made_at_ms: int = 1_000,
+        state: RegistryState | None = None,
+    ) -> Path:
         header = BackupHeader("prod", THREE, 9, 2, made_at_ms, "m1", {})
-        writer = ArchiveWriter(header, capture(a_registry()), seal_key, self.root / "lost")
+        lost = self.root / "lost"
+        snapshot = capture(state or a_registry())
+        writer = ArchiveWriter(header, snapshot, seal_key, lost, audit.AuditLog(lost).lines_until)
         (self.root / "backup").write_bytes(b"".join(writer.parts()))
         return self.root / "backup"
 
@@ -245,7 +255,7 @@ def test_the_authority_is_never_written_unencrypted(tmp_path: Path) -> None:
     state.backups = BackupRecord()
     header = BackupHeader("prod", THREE, 9, 2, 0, "m1", {})
     with pytest.raises(BackupRefused, match="trimast backup --new-key"):
-        ArchiveWriter(header, capture(state), SEAL.key, tmp_path)
+        ArchiveWriter(header, capture(state), SEAL.key, tmp_path, lambda _: ())
 
 
 def test_encryption_passes_errors_on_and_can_be_abandoned() -> None:
@@ -263,7 +273,7 @@ def test_only_an_encrypted_backup_has_the_key_of_the_secrets(site: Site, recipie
     state, key, backup = a_registry(), os.urandom(32), site.root / "backup"
     state.access.authorities, state.backups = (), BackupRecord(recipient)
     header = BackupHeader("prod", THREE, 9, 2, 1_000, "m1", {})
-    writer = ArchiveWriter(header, capture(state), key, site.root / "lost")
+    writer = ArchiveWriter(header, capture(state), key, site.root / "lost", lambda _: ())
     backup.write_bytes(b"".join(writer.parts()))
     assert key not in backup.read_bytes()
     restore = ("restore", backup, "--data-dir", site.root / "new", "--id", "m1")
@@ -299,3 +309,51 @@ def test_decryption_waits_for_its_reader_and_stops_with_it(site: Site) -> None:
     assert len(next(parts)) < len(CONTENT)
     parts.close()
     assert set(threading.enumerate()) <= before
+
+
+def test_a_backup_of_somebody_who_knows_only_the_public_key_is_refused(site: Site) -> None:
+    assert "origin       authenticated" in run("inspect", site.back_up(), stdin=KEY.secret).out
+    site.back_up(state=a_registry(authentication_key=b"a guess"))
+    site.assert_refused(site.restore(), "its authentication code is wrong")
+
+    backup = site.back_up(state=a_registry(authentication_key=b""))
+    assert "may be forged" in run("inspect", backup, stdin=KEY.secret).err
+    site.assert_refused(site.restore(), "may be forged")
+    site.assert_refused(site.restore("--ca-fingerprint", "AB:CD"), "has another fingerprint")
+
+    backup.write_bytes(b"".join(decrypt_parts(backup, keys=[KEY.secret], name="backup")))
+    site.assert_refused(site.restore(), "may be forged")
+    fields = json.loads(run("inspect", backup, "--json").out)
+    assert site.restore("--ca-fingerprint", fields["ca_fingerprint"].lower()).code == 0
+
+
+def test_the_restore_with_an_older_key_prints_the_fingerprint_of_the_authority(site: Site) -> None:
+    keys = iter(x25519.Identity.generate, None)
+    key = next(key for key in keys if not expects_authentication(str(key)))
+    state = a_registry()
+    state.backups = BackupRecord(str(key.to_public()))
+    site.back_up(state=state)
+    done = site.restore(key=str(key))
+    assert done.code == 0
+    certificate = x509.load_pem_x509_certificate(state.access.authorities_pem)
+    digest = hashlib.sha256(certificate.public_bytes(Encoding.DER)).digest()
+    assert digest.hex(":").upper() in done.err
+
+
+def test_the_audit_log_is_restored_up_to_the_backup_with_an_intact_chain(site: Site) -> None:
+    lost = audit.AuditLog(site.root / "lost")
+    for index in (3, 9, 10):
+        lost.record_restore(index, 1_000, "alice", f"entry {index}")
+    lost.sync()
+    state = a_registry()
+    state.rules_version = COMMAND_VERSION
+    site.back_up(state=state)
+    assert site.restore().code == 0
+    restored = audit.AuditLog(site.root / "new/data")
+    records = [json.loads(line) for line in restored.lines("", 0)]
+    assert [(record["by"], record["index"]) for record in records[:2]] == [
+        ("alice", 3),
+        ("alice", 9),
+    ]
+    assert [record["by"] for record in records[2:]] == ["root"]
+    assert restored.check().errors == ()

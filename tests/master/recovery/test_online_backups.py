@@ -91,6 +91,7 @@ def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupS
         find_secrets_key=lambda: None,
         policy=lambda: ClusterPolicy(backups_kept=2),
         find_credentials=lambda _url: {},
+        read_audit_log=lambda _index: (),
     )
 
 

@@ -30,6 +30,7 @@ from trimast.master.registry.apply import apply
 from trimast.master.registry.checkpoints.table import Checkpoint, Lineage
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
+from trimast.master.registry.cluster.drill_records import DrillHistory, DrillPlan, DrillRecord
 from trimast.master.registry.cluster.pool_records import PoolInfo
 from trimast.master.registry.cluster.pools import RequestMachines, SetPool
 from trimast.master.registry.cluster.usage import UsageKey, record_usage
@@ -64,6 +65,7 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction, Submi
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import (
+    AgentBackupRecord,
     AgentCopy,
     ClusterIdentity,
     Drain,
@@ -93,6 +95,7 @@ from trimast.master.server.registry_codec import (
 from trimast.model.access import AccessRules, Grant, Handover, KnownIdentity, Level
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
+from trimast.model.agent_backups import BackupHolder, BackupHolders
 from trimast.model.agent_link import (
     AgentRejected,
     CopyCheckpoint,
@@ -125,6 +128,7 @@ from trimast.model.container import (
     Rlimit,
     Volume,
 )
+from trimast.model.drills import DrillKind
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, MasterId, TaskId
 from trimast.model.jobs.checkpoints import TakenCheckpoint
@@ -363,6 +367,10 @@ def a_full_registry() -> RegistryState:
     attempts = state.jobs.attempts.of(batch)
     state.jobs.manifests.put(describe_job(stored, JobState.CANCELLED, attempts, 7, 8))
     add_database(state, jobs[1])
+    state.agent_backups = AgentBackupRecord((("age1recipient", b"key"),), 7, 8, b"facts", "why")
+    state.access.backup_holders = BackupHolders("blue_7_9.backup", (BackupHolder("a1", "host-1"),))
+    drill = DrillRecord(DrillPlan(DrillKind.KILL, 0, JobName("drill-1"), 2), 7, 1, 8, "ann", True)
+    state.drills = DrillHistory((drill,), scheduled_at_ms=5)
     state.access.retired_hosts["m0"] = "10.0.0.8"
     state.access.origins[IdentityKind.AGENT, AGENT] = TemplateOrigin(b"digest", TERMS)
     state.access.shut_machine_out((IdentityKind.MASTER, "m0"))

@@ -25,6 +25,7 @@ from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.ca_options import ca_options, describe_next_ca, generate_option, read_ca_files
 from trimast.cli.auth.requests import identity_of, show_access
 from trimast.cli.auth.tokens import parse_duration
+from trimast.cli.cluster.backup import send_authentication_key
 from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
@@ -130,6 +131,8 @@ def _begin(masters: Masters, theft: Document, *, is_confirmed: bool) -> Masters:
         _store_next_key(caller.directory, login_key)
     # The leader creates the new keys, so a stolen master must no longer be able to lead.
     masters = _remove_masters(masters, plan["removed_masters"])
+    with masters.api() as api:
+        send_authentication_key(api, recovery_key)
     # The key is shown first, so that no interruption leaves backups that nobody can read.
     click.echo(f"\n{recovery_key.format_notice()}\n")
     failure = "the cluster does not know your new key"

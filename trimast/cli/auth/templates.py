@@ -155,7 +155,13 @@ def create(
     )
     recovery_key = new_recovery_key()
     charter = Charter(
-        cluster, int(size), expires_at_ms, recovery_key.recipient, records, first_values
+        cluster=cluster,
+        size=int(size),
+        expires_at_ms=expires_at_ms,
+        recovery_recipient=recovery_key.recipient,
+        tokens=records,
+        policy=first_values,
+        authentication_key=recovery_key.authentication_key,
     )
     master = replace(master, charter=format_charter(charter))
     _create_directory(output)

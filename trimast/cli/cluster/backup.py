@@ -15,13 +15,24 @@ import aiohttp
 import click
 from google.protobuf.json_format import ParseDict, ParseError
 
-from trimast.auth.recovery_key import new_recovery_key
+from trimast.auth.recovery_key import RecoveryKey, new_recovery_key
+from trimast.cli.cluster.agent_backups import show_agent_backups
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
+from trimast.cli.machines.directories import machine
 from trimast.cli.servers import exec_module
+from trimast.model.agent_backups import AUTHENTICATION_KEY_PATH
 from trimast.model.units import MIB, format_mib
+from trimast.net.client.api_client import ApiClient
 from trimast.net.client.sessions import create_session
-from trimast.net.errors import NoLeader, OutcomeUnknown, error_from_response
+from trimast.net.errors import (
+    Conflict,
+    MasterOutdated,
+    NoLeader,
+    NotFound,
+    OutcomeUnknown,
+    error_from_response,
+)
 from trimast.process.durable_files import sync_directory
 from trimast.protos.trimast.v1 import cluster_pb2
 
@@ -75,6 +86,16 @@ class BackupSummary:
     is_flag=True,
     help="Print a new recovery key, and encrypt all later backups for it.",
 )
+@click.option(
+    "--find",
+    is_flag=True,
+    help="On an agent: show its backup, and the agents that keep one. This needs no master.",
+)
+@click.option(
+    "--work-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="The agent's work directory, for --find.  [default: that of `trimast join`]",
+)
 def backup(
     target: Target,
     out: Path | None,
@@ -85,6 +106,8 @@ def backup(
     key_file: str | None,
     identity: Path | None,
     new_key: bool,
+    find: bool,
+    work_dir: Path | None,
 ) -> None:
     """Back up the cluster to a file, from which `trimast init --restore` restores it.
 
@@ -95,6 +118,13 @@ def backup(
         raise click.UsageError("--key-file is only for --check: making a backup needs no key")
     if identity is not None and data_dir is None:
         raise click.UsageError("--identity is only for --data-dir")
+    if work_dir is not None and not find:
+        raise click.UsageError("--work-dir is only for --find")
+    if find:
+        if out or data_dir or checked or new_key:
+            raise click.UsageError("--find can only be combined with --work-dir or --dir")
+        show_agent_backups(work_dir or machine(target.directory, "agent").locate_data())
+        return
     if new_key:
         if out or data_dir or checked:
             raise click.UsageError("--new-key cannot be combined with --out, --check or --data-dir")
@@ -145,6 +175,7 @@ def _replace_recovery_key(masters: Masters) -> None:
     key = new_recovery_key()
     try:
         with cli_errors(), masters.api() as api:
+            send_authentication_key(api, key)
             api.write("PUT", "/v1/backups/key", {"recipient": key.recipient})
     except Failed as error:
         if not isinstance(error.__cause__, NoLeader | OutcomeUnknown):
@@ -154,6 +185,20 @@ def _replace_recovery_key(masters: Masters) -> None:
             "this succeeds: trimast backup --new-key"
         ) from error
     click.echo(key.format_notice())
+
+
+def send_authentication_key(api: ApiClient, key: RecoveryKey) -> None:
+    """Let the masters authenticate the backups for a recovery key that is set next."""
+    body = {"recipient": key.recipient, "key": key.authentication_key.hex()}
+    try:
+        api.write("PUT", AUTHENTICATION_KEY_PATH, body)
+    except (NotFound, Conflict, MasterOutdated) as error:
+        # A stolen key must be replaceable even in the middle of an upgrade or a lockout.
+        click.echo(
+            f"warning: backups will not be authenticated ({error}); later, run: "
+            "trimast backup --new-key",
+            err=True,
+        )
 
 
 async def _fetch(masters: Masters, address: str, out: Path, *, any_master: bool) -> BackupSummary:

@@ -9,8 +9,9 @@ from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
 from trimast.cli.cluster.job_problems import find_job_problems
 from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
-from trimast.model.autopilot import AutopilotStatus, MasterCondition, WaitReason
+from trimast.model.autopilot import ABSENT, AutopilotStatus, MasterCondition, WaitReason
 from trimast.model.disk_use import advise_on_disk, format_disk_use
+from trimast.model.drills import ACKNOWLEDGE_REMEDY, DrillSummary
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
 from trimast.model.policy import SECRET_SETTINGS
@@ -165,14 +166,17 @@ def diagnose(
         *_expiry_problems(expiries, now_ms),
         *_version_problems(versions),
         *_policy_problems(reports, summary),
+        *_port_problems(reports),
     ]
     if summary is not None:
         problems += _lost_spare_problems(summary)
         problems += _autopilot_problems(summary.autopilot)
         problems += _master_key_problems(summary, masters, now_ms)
         problems += _surplus_problems(summary)
+        problems += _template_problems(summary)
         problems += _lockout_problems(summary)
         problems += _backup_problems(summary.backup, now_ms)
+        problems += _drill_problems(summary.drills)
         problems += _agent_problems(summary, is_local=is_local)
         problems += find_job_problems(summary)
         problems += _owner_problems(summary)
@@ -450,8 +454,7 @@ def _surplus_problems(summary: ClusterSummary) -> Iterator[Problem]:
     autopilot = summary.autopilot
     if autopilot is None or summary.spares_max is None:
         return
-    absent = (MasterCondition.UNREACHABLE, MasterCondition.STOPPED)
-    present = {master.id for master in autopilot.masters if master.condition not in absent}
+    present = {master.id for master in autopilot.masters if master.condition not in ABSENT}
     present.update(summary.unstarted_masters)
     if len(present) > autopilot.size + summary.spares_max:
         yield Problem(
@@ -462,6 +465,21 @@ def _surplus_problems(summary: ClusterSummary) -> Iterator[Problem]:
             "lockout ID; otherwise shut one down and revoke it, or allow more: trimast template "
             "issue --spares N",
         )
+
+
+def _template_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    for template in summary.stale_templates:
+        if template.is_at_risk:
+            yield Problem(str(template), template.remedy)
+
+
+def _port_problems(reports: Mapping[str, MasterStatus]) -> Iterator[Problem]:
+    for master, report in sorted(reports.items()):
+        if report.port_error:
+            yield Problem(
+                f"master {master} lacks a service of the cluster: {report.port_error}",
+                "free that port on its machine, or see the shared ports in: trimast config",
+            )
 
 
 def _version_problems(versions: Mapping[str, int]) -> Iterator[Problem]:
@@ -511,8 +529,23 @@ def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:
         yield Problem(f"the last backup is {age} old", "trimast backup --out FILE")
 
 
+def _drill_problems(drills: DrillSummary) -> Iterator[Problem]:
+    if failed := drills.failed:
+        yield Problem(f"a drill ({failed.kind}) has failed: {failed.detail}", ACKNOWLEDGE_REMEDY)
+    if drills.is_overdue:
+        yield Problem(
+            "a scheduled drill is overdue",
+            "see why: trimast drill list; then make up for it: trimast drill kill-leader",
+        )
+
+
 def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Problem]:
     agents = summary.agents
+    if summary.unsent_order:
+        yield Problem(
+            f"the leader could not send an order to an agent: {summary.unsent_order}",
+            "undo a recent change in: trimast config; otherwise report this bug: trimast debug",
+        )
     if agents.foreign:
         addresses = ", ".join(agents.foreign[:NAMED_MAX])
         if len(agents.foreign) > NAMED_MAX:

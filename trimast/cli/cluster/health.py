@@ -3,11 +3,12 @@
 import json
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import reduce
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 import click
 
@@ -15,7 +16,7 @@ from trimast.auth.client_context import unverified_context
 from trimast.auth.known_clusters import IDENTITY_VARIABLE, default_machine_directory, read_settings
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.addresses import join_host_port, local_host
-from trimast.model.quorum import QUORUM_READY_PATH, QuorumVerdict
+from trimast.model.quorum import QUORUM_READY_PATH, QuorumVerdict, discount_voter
 from trimast.model.strings import pluralize
 from trimast.net.client.short_http import HttpResponse, ShortConnection
 
@@ -45,7 +46,15 @@ class QuorumNotReady(Failed):
     f"[default: 0, or {QUORUM_WAIT_S:g} with --quorum]",
 )
 @click.option("--quorum", is_flag=True, help="Wait until the next master may stop.")
-def health(url: str | None, timeout_s: float, wait_s: float | None, quorum: bool) -> None:
+@click.option(
+    "--without",
+    multiple=True,
+    metavar="ID",
+    help="With --quorum: a master that is about to go. Wait until it has been replaced.",
+)
+def health(
+    url: str | None, timeout_s: float, wait_s: float | None, quorum: bool, without: tuple[str, ...]
+) -> None:
     """Exit with 0 if the master or agent at URL is ready; otherwise print why and exit with 1.
 
     URL defaults to the master or else the agent that has been set up on this machine, and otherwise
@@ -55,9 +64,13 @@ def health(url: str | None, timeout_s: float, wait_s: float | None, quorum: bool
     With --quorum, exit with 0 once the masters tolerate as many failures as the size of the cluster
     promises, and have copied all files. URL is then any master, by default one of your cluster.
     """
+    if without and not quorum:
+        raise InvalidUsage("--without needs --quorum")
     if quorum:
         wait_s = QUORUM_WAIT_S if wait_s is None else wait_s
-        verdict = wait_for_quorum(lambda: url or _find_master(), wait_s, timeout_s=timeout_s)
+        verdict = wait_for_quorum(
+            lambda: url or _find_master(), wait_s, timeout_s=timeout_s, without=without
+        )
         click.echo(describe_quorum(verdict))
         return
     url = url or _find_own_address()
@@ -93,12 +106,14 @@ def wait_for_quorum(
     *,
     timeout_s: float = TIMEOUT_S,
     accepts_lack: bool = False,
+    without: Sequence[str] = (),
 ) -> QuorumVerdict:
     """Wait until the next master may stop, and print what is missing meanwhile.
 
     Args:
         find_url: Returns the master to ask next, or raises Failed.
         accepts_lack: Also return if more masters must join first.
+        without: The ids of masters that are about to go.
 
     Raises:
         QuorumNotReady: `wait_s` has passed.
@@ -108,7 +123,9 @@ def wait_for_quorum(
     deadline_s = noticed_s + wait_s
     noticed = ""
     while True:
-        verdict = _fetch_verdict(find_url, timeout_s)
+        verdict = _fetch_verdict(find_url, timeout_s, without)
+        # A master that has not been upgraded yet ignores the parameter.
+        verdict = reduce(discount_voter, without, verdict)
         if not verdict.error or (verdict.lacks_masters and accepts_lack):
             return verdict
         if time.monotonic() >= deadline_s:
@@ -140,14 +157,19 @@ def _find_master() -> str:
     return masters.master_at(address).address
 
 
-def _fetch_verdict(find_url: Callable[[], str], timeout_s: float) -> QuorumVerdict:
+def _fetch_verdict(
+    find_url: Callable[[], str], timeout_s: float, without: Sequence[str]
+) -> QuorumVerdict:
+    query = urlencode({"without": without}, doseq=True)
     try:
         url = find_url()
-        response = _request(url, QUORUM_READY_PATH, timeout_s)
+        response = _request(url, f"{QUORUM_READY_PATH}?{query}".removesuffix("?"), timeout_s)
     except InvalidUsage:
         raise
     except Failed as error:
         return QuorumVerdict(error.message)
+    if without and response.status == HTTPStatus.BAD_REQUEST:
+        raise InvalidUsage(f"--without: {_reason(response)}")
     if response.status not in {HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE}:
         raise InvalidUsage(f"--quorum needs a master, but {url} responds with: {_reason(response)}")
     try:

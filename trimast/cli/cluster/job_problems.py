@@ -44,6 +44,20 @@ def _advise_on_failure(job: FailingJob) -> str:
     return remedy
 
 
+def list_service_notes(summary: ClusterSummary) -> list[str]:
+    """Describe the services that lack instances, but concern only their owners."""
+    notes = {
+        service.name: str(service) for service in summary.short_services if not service.is_problem
+    }
+    for job in summary.jobs.failing:
+        if not job.is_problem:
+            notes[job.name] = f"it has not served yet; {job.reason}"
+    lines = [f"service {name}: {note}" for name, note in notes.items()]
+    if len(lines) > NAMED_MAX:
+        return [*lines[:NAMED_MAX], "more services are held or have not served; see: trimast jobs"]
+    return lines
+
+
 def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     yield from _file_problems(summary)
     jobs = summary.jobs
@@ -66,11 +80,24 @@ def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     for name in jobs.set_aside[:NAMED_MAX]:
         yield Problem(f"job {name} is set aside after an internal error", advise_on_set_aside(name))
     yield from mention_more(jobs.set_aside, "jobs are set aside")
-    for job in jobs.failing[:NAMED_MAX]:
+    failing = [job for job in jobs.failing if job.is_problem]
+    for job in failing[:NAMED_MAX]:
         kind = "cron job" if job.kind is FailureKind.CRON else "service"
         yield Problem(f"{kind} {job.name}: {job.reason}", _advise_on_failure(job))
-    if (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
+    if failing and (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
         yield Problem(f"{total} jobs in total are failing", "trimast jobs")
+    explained = {job.name for job in failing[:NAMED_MAX] if job.kind is FailureKind.CRASH_LOOP}
+    short = [
+        service
+        for service in summary.short_services
+        if service.is_problem and service.name not in explained
+    ]
+    for service in short[:NAMED_MAX]:
+        yield Problem(
+            f"service {service.name}: {service}",
+            f"trimast explain job {service.name}; if it is no longer needed, cancel or forget it",
+        )
+    yield from mention_more(short, "services lack instances")
     if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:
         name = jobs.longest_waiting.name
         waited_ms = jobs.longest_waiting.waited_ms

@@ -1,7 +1,7 @@
 """Sends a membership change to the leader, and retries it across failovers."""
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from threading import Event, Thread
@@ -47,6 +47,7 @@ def change_membership(
     end_s = time.monotonic() + retry_timeout_s
     with masters.api() as api, replace(masters, timeout_s=retry_timeout_s).api() as patient:
         _require_commits(api)
+        before = {member["id"] for member in api.get("/v1/masters")["members"]}
         done = _request(patient, api, change, end_s)
     # A commit of the new members proves that the old ones can be shut down.
     addresses = tuple(member["http"] for member in done["members"])
@@ -60,7 +61,11 @@ def change_membership(
             "the change was made, but the new masters have not committed yet; keep the old "
             "masters running, and see: trimast status"
         ) from error
-    _wait_until_ready(masters, (member for member in add if member["id"] != own_id), end_s)
+    # The leader may also have given the vote of a removed master to a spare.
+    new = {member["id"]: member["http"] for member in done["members"] if member["id"] not in before}
+    new |= {member["id"]: member["http"] for member in add}
+    new.pop(own_id, None)
+    _wait_until_ready(masters, new, end_s)
     return done
 
 
@@ -126,12 +131,12 @@ def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:
     api.close()
 
 
-def _wait_until_ready(masters: Masters, added: Iterable[Member], end_s: float) -> None:
+def _wait_until_ready(masters: Masters, added: Mapping[str, str], end_s: float) -> None:
     """Wait until the new members have all state, since only then may an old one fail."""
-    for member in added:
-        while error := validate_ready(masters, member["http"], COMPLETE_READY_PATH):
+    for name, http in added.items():
+        while error := validate_ready(masters, http, COMPLETE_READY_PATH):
             if time.monotonic() >= end_s:
-                raise Failed(f"the change was made, but {member['id']} is not ready yet: {error}")
+                raise Failed(f"the change was made, but {name} is not ready yet: {error}")
             time.sleep(READY_POLL_S)
 
 

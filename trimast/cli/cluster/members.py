@@ -70,7 +70,7 @@ def add(new: tuple[str, ...], target: Target, retry_timeout_s: float, as_json: b
 def remove(gone: tuple[str, ...], target: Target, retry_timeout_s: float, as_json: bool) -> None:
     """Remove masters, including stopped ones or the leader. They can then be shut down.
 
-    A removed master is no spare either. If a vote is vacant now, a spare gets it.
+    A removed master is no spare either. A healthy spare gets its vote in the same step.
     """
     masters = resolve_masters(target, waits=True)
     _change(masters, retry_timeout_s, (), gone, as_json)

@@ -11,11 +11,14 @@ from msgspec.structs import replace
 from trimast.auth.certificate_errors import LOGIN_REMEDY
 from trimast.auth.expiry import EXPIRING
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
+from trimast.cli.cluster.job_problems import list_service_notes
 from trimast.cli.cluster.problem import NAMED_MAX
 from trimast.cli.cluster.reports import collect_reports, fetch
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
 from trimast.cli.output import json_option
+from trimast.model.autopilot import ABSENT
+from trimast.model.drills import DrillStage, DrillSummary
 from trimast.model.jobs.scarcity import CAUSES, Cause
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
@@ -165,11 +168,15 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
             risk = "so a user can fill the disk"
             yield "Disk quotas", f"none on {agents}, {risk}; mount the work directory with usrquota"
         yield "Jobs", outdated + _format_jobs(summary.jobs)
+        for note in list_service_notes(summary):
+            yield "", f"Note: {note}"
         for number, text in enumerate(_describe_results(summary)):
             yield "" if number else "Results", text
-        yield "Last backup", _format_backup(summary.backup, now_ms)
-        if is_only_on_master(summary.backup.path):
-            yield "", "Note: it is only on that master's disk; see backup_store in trimast config"
+        for template in summary.stale_templates[:NAMED_MAX]:
+            if not template.is_at_risk:
+                yield "Templates", f"Note: {template}; a DNS name outlasts all masters"
+        yield from _drill_facts(summary.drills, now_ms)
+        yield from _backup_facts(summary.backup, now_ms)
         if uses := sum(token.uses for token in summary.master_tokens):
             yield "Tokens", f"{pluralize(uses, 'more master')} can join; see: trimast access"
     certificate = diagnosis.next_certificate
@@ -205,10 +212,11 @@ def _autopilot_facts(summary: ClusterSummary, now_ms: int) -> Iterator[tuple[str
         if summary.roster:
             yield "Autopilot", "nothing is changed without a quorum"
         return
+    # The roster keeps replaced masters for days, in case their machines return.
     spares = [
         f"{master.id} ({master.condition.replace('_', ' ')})"
         for master in autopilot.masters
-        if not master.is_voter
+        if not master.is_voter and (master.condition not in ABSENT or master.is_lost_spare)
     ]
     if spares:
         yield "Spares", ", ".join(spares)
@@ -245,6 +253,32 @@ def _format_jobs(jobs: JobSummary) -> str:
         f"{sum(jobs.failing_counts.values())} failing; "
         f"instances: {jobs.instances_running} running, {jobs.instances_waiting} waiting{unspread}"
     )
+
+
+def _drill_facts(drills: DrillSummary, now_ms: int) -> Iterator[tuple[str, str]]:
+    if drills.latest is None and drills.next_at_ms is None:
+        return
+    proof = "never" if drills.proven is None else drills.proven.format_proof(now_ms)
+    yield "Drills", f"last proven failover: {proof}"
+    if drills.latest is not None and drills.latest.stage is DrillStage.SKIPPED:
+        yield "", f"the last drill was skipped: {drills.latest.detail}"
+    if drills.next_at_ms is not None:
+        yield "", f"next drill in {format_duration(max(0, drills.next_at_ms - now_ms))}"
+
+
+def _backup_facts(backup: BackupSummary, now_ms: int) -> Iterator[tuple[str, str]]:
+    if backup.holders and backup.on_agents_at_ms is not None:
+        age = format_duration(max(0, now_ms - backup.on_agents_at_ms))
+        noun = "agent" if len(backup.holders) == 1 else "agents"
+        yield "Last backup", f"{age} ago, on the {noun} {', '.join(backup.holders)}"
+        if backup.made_at_ms is not None:
+            yield "", _format_backup(backup, now_ms)
+    else:
+        yield "Last backup", _format_backup(backup, now_ms)
+        if is_only_on_master(backup.path):
+            yield "", "Note: it is only on that master's disk; see backup_store in trimast config"
+    if backup.lacks_authentication:
+        yield "", "Note: backups are not authenticated until you run: trimast backup --new-key"
 
 
 def _format_backup(backup: BackupSummary, now_ms: int) -> str:

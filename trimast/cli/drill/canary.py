@@ -1,119 +1,35 @@
-"""The canary jobs of a drill, whose own records on the agents show what has happened to them."""
+"""Runs the canary jobs of a drill that kills agents. The masters run those of all other drills."""
 
 import asyncio
 import secrets
 import time
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
 import click
 
 from trimast.cli.errors import Failed
-from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, has_finished
-from trimast.net.client.http_peer import HttpPeer
-from trimast.net.client.responses import AttemptRow, JobRow
+from trimast.model.canary import (
+    LONG_SCRIPT,
+    SHORT_SCRIPT,
+    Damage,
+    Records,
+    count_started,
+    describe_canary,
+    judge_long,
+    judge_short,
+    merge_records,
+)
+from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError, NotFound
-from trimast.output.agent_client import AgentClient
-from trimast.output.errors import AgentUnreachable, ReadError
-from trimast.output.protocol import Attempts, FileQuery
+from trimast.output.canary import read_canary
+from trimast.output.protocol import Attempts
 
 POLL_S: Final = 0.2
 START_TIMEOUT_S: Final = 60.0
 ALIVE_WITHIN_S: Final = 20.0
 STOP_TIMEOUT_S: Final = 10.0
-RECORD_FILE: Final = "canary"
-_START: Final = (
-    f'exec >> "$MESOS_SANDBOX/{RECORD_FILE}"; read id < /proc/sys/kernel/random/uuid; echo "$id"'
-)
-LONG_SCRIPT: Final = f"{_START}; while echo; do sleep 0.5; done"
-"""Writes a random line for each start, and then empty lines as long as it runs."""
-SHORT_SCRIPT: Final = f"{_START}; sleep 0.2"
-
-
-@dataclass(frozen=True, slots=True)
-class Record:
-    """What all agents have of one instance.
-
-    Attributes:
-        starts: The random id of each start.
-        size: The bytes that it has written.
-    """
-
-    starts: tuple[str, ...] = ()
-    size: int = 0
-
-
-Records = Mapping[int, Record]
-
-
-@dataclass(frozen=True, slots=True)
-class Damage:
-    """The numbers of instances that a round has affected."""
-
-    lost: int = 0
-    duplicated: int = 0
-    restarted: int = 0
-
-    def __add__(self, other: Damage) -> Damage:
-        return Damage(
-            self.lost + other.lost,
-            self.duplicated + other.duplicated,
-            self.restarted + other.restarted,
-        )
-
-    def __bool__(self) -> bool:
-        return self != Damage()
-
-    def __str__(self) -> str:
-        return f"lost {self.lost}, duplicated {self.duplicated}, restarted {self.restarted}"
-
-
-def judge_long(first: Records, before: Records, after: Records, running: int) -> Damage:
-    """Judge instances that must still run in their first process.
-
-    Args:
-        before, after: Two readings after the recovery. A live instance writes between them.
-        running: The number of instances that the masters report as running.
-    """
-    now = {number: after.get(number, Record()) for number in first}
-    dead = 0
-    duplicated = 0
-    restarted = 0
-    for number, record in now.items():
-        if record.size <= before.get(number, Record()).size:
-            dead += 1
-        if len(record.starts) > 1:
-            duplicated += 1
-        elif record.starts and record.starts != first[number].starts:
-            restarted += 1
-    return Damage(lost=max(dead, len(first) - running), duplicated=duplicated, restarted=restarted)
-
-
-def judge_short(records: Records, count: int, done: int, attempts: Iterable[AttemptRow]) -> Damage:
-    """Judge instances that must have run once each, of which the masters report `done`.
-
-    Args:
-        attempts: The job's attempts. One that never had a process does not count as a start.
-    """
-    runs = Counter(
-        attempt["number"] for attempt in attempts if attempt["reason"] != "never_started"
-    )
-    duplicated = 0
-    restarted = 0
-    for number, record in records.items():
-        if len(record.starts) > 1:
-            duplicated += 1
-        elif record.starts and runs[number] > 1:
-            restarted += 1
-    lost = count - min(done, _count_started(records))
-    return Damage(lost=lost, duplicated=duplicated, restarted=restarted)
-
-
-def _count_started(records: Records) -> int:
-    return sum(1 for record in records.values() if record.starts)
 
 
 class Canary:
@@ -130,16 +46,7 @@ class Canary:
         self.name: Final = f"drill-{secrets.token_hex(4)}"
         self._client = client
         self._count = count
-        self._fields: dict[str, Any] = {
-            "count": count,
-            "cpus": 0.01,
-            "memory": 16,
-            "strategy": "spread",
-            "clean": True,
-            "time_limit": f"{time_limit_s}s",
-        }
-        if role:
-            self._fields["role"] = role
+        self._describe = partial(describe_canary, count=count, role=role, time_limit_s=time_limit_s)
         self._first: Records = {}
         self._short = ""
         self._rounds = 0
@@ -157,7 +64,7 @@ class Canary:
             job = await self._find(self.name)
             if job["running"] == self._count:
                 self._first = await self._read(job)
-                if _count_started(self._first) == self._count:
+                if count_started(self._first) == self._count:
                     break
             if job["failed"] or has_finished(job) or time.monotonic() >= deadline_s:
                 raise await self._explain_failure(self.name)
@@ -200,7 +107,7 @@ class Canary:
 
     async def _submit(self, name: str, script: str) -> None:
         self._open.append(name)  # First, since an interrupted request may still take effect.
-        fields = {**self._fields, "name": name, "command": script}
+        fields = {**self._describe(name, script), "clean": True}
         warnings = (await asyncio.to_thread(self._client.submit, fields))["warnings"]
         if warnings:
             raise Failed(f"the canary job cannot run: {'; '.join(warnings)}")
@@ -234,11 +141,13 @@ class Canary:
 
     async def _read(self, job: JobRow) -> Records:
         agents = await asyncio.to_thread(self._client.agents)
+        attempts = Attempts(job["name"], job["index"])
+        reads = (asyncio.to_thread(read_canary, agent, attempts) for agent in agents)
         try:
-            found = await asyncio.gather(*(asyncio.to_thread(_read, a, job) for a in agents))
+            found = await asyncio.gather(*reads)
         except ConnectionError as error:
             raise Failed(f"the canary job cannot be verified: {error}") from error
-        return _merge(entry for of_agent in found for entry in of_agent)
+        return merge_records(entry for of_agent in found for entry in of_agent)
 
     async def _explain_failure(self, name: str) -> Failed:
         failures = [
@@ -247,27 +156,3 @@ class Canary:
         ]
         reasons = "\n".join(failures or await asyncio.to_thread(self._client.explain, name))
         return Failed(f"the canary job did not run; see --tasks and --role:\n{reasons}")
-
-
-def _read(agent: HttpPeer, job: JobRow) -> Sequence[tuple[int, Record]]:
-    """Read the records of one agent, since a listing of all agents would hide duplicates."""
-    client = AgentClient(agent, timeout_s=outputs.TIMEOUT_S)
-    attempts = Attempts(job["name"], job["index"])
-    try:
-        return [
-            (file.number, Record(tuple(b"".join(data).decode().split()), file.size))
-            for file, data in client.read_files(attempts, FileQuery(RECORD_FILE))
-            if file.path
-        ]
-    except AgentUnreachable as error:
-        raise ConnectionError(str(error)) from None
-    except ReadError as error:
-        raise ConnectionError(f"the agent at {agent}: {error}") from None
-
-
-def _merge(found: Iterable[tuple[int, Record]]) -> Records:
-    records = defaultdict[int, Record](Record)
-    for number, new in found:
-        old = records[number]
-        records[number] = Record(old.starts + new.starts, old.size + new.size)
-    return dict(records)

@@ -9,25 +9,30 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
 import click
+from msgspec.structs import asdict
 
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
-from trimast.cli.drill.canary import START_TIMEOUT_S, Canary, Damage
-from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
-from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
+from trimast.cli.drill.agent_drill import AgentDrill
+from trimast.cli.drill.leader_drill import LeaderDrill, fetch_drills
+from trimast.cli.drill.rounds import Drill, Round
+from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, cli_errors, run_async
 from trimast.cli.local.commands import kill_local_leader, local_cluster_errors
-from trimast.cli.output import json_option
+from trimast.cli.output import json_option, print_rows
 from trimast.local.lifecycle import bring_down, bring_up
-from trimast.net.drill import DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
+from trimast.model.canary import Damage
+from trimast.model.drills import DRILLS_PATH, DURATIONS_S, TASKS_DEFAULT, TASKS_MAX, DrillRow
+from trimast.model.units import format_timestamp
+from trimast.net.drill import DURATION_BOUNDS_S, KINDS, TimedFault
 
-TASKS_DEFAULT: Final = 6
 TEMPORARY_CLUSTER_RESOURCES: Final = "cpus:4;mem:2048;disk:1024"
-ROUND_MAX_S: Final = RECOVERY_MAX_S + 2 * round(START_TIMEOUT_S)
+COLUMNS: Final = ("began", "kind", "by", "stage", "target", "committed_ms", "recovery_ms", "detail")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,12 +44,6 @@ class Options:
     tasks: int = TASKS_DEFAULT
     role: str | None = None
     temporary: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Round:
-    recovery: Recovery
-    damage: Damage
 
 
 _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -60,7 +59,7 @@ def _drill_options(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option("--role", help="Role of the canary jobs, for clusters with quotas."),
         click.option(
             "--tasks",
-            type=click.IntRange(1, 1_000),
+            type=click.IntRange(1, TASKS_MAX),
             default=TASKS_DEFAULT,
             show_default=True,
             help="Number of instances of each canary job.",
@@ -78,12 +77,12 @@ def _drill_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _seconds_option[CommandT: Callable[..., object]](
-    fault: TimedFault, *, default: int
+    fault: TimedFault,
 ) -> Callable[[CommandT], CommandT]:
     return click.option(
         "--seconds",
         type=click.IntRange(*DURATION_BOUNDS_S[fault]),
-        default=default,
+        default=DURATIONS_S[KINDS[fault]],
         show_default=True,
         help="Duration of the fault. It ends by itself, even if this command is killed.",
     )
@@ -102,37 +101,37 @@ def drill_kill_leader(**options: Any) -> None:
     The cluster refuses unless all masters are ready. Exits with 0 only if the canary jobs prove
     that nothing was lost, duplicated or restarted.
     """
-    _run(Options(**options), LeaderFault)
+    _drill_leader(Options(**options))
 
 
 @drill.command("freeze-leader")
-@_seconds_option(TimedFault.FREEZE, default=5)
+@_seconds_option(TimedFault.FREEZE)
 @_drill_options
 def freeze_leader(seconds: int, **options: Any) -> None:
     """Freeze the leading master (SIGSTOP) for some seconds. Otherwise like kill-leader."""
-    _run(Options(**options), lambda masters: LeaderFault(masters, TimedFault.FREEZE, seconds))
+    _drill_leader(Options(**options), TimedFault.FREEZE, seconds)
 
 
 @drill.command("stall-disk")
-@_seconds_option(TimedFault.STALL_DISK, default=10)
+@_seconds_option(TimedFault.STALL_DISK)
 @_drill_options
 def stall_disk(seconds: int, **options: Any) -> None:
     """Let the disk syncs of the leading master hang for some seconds.
 
     The leader must transfer its leadership by itself. Otherwise like kill-leader.
     """
-    _run(Options(**options), lambda masters: LeaderFault(masters, TimedFault.STALL_DISK, seconds))
+    _drill_leader(Options(**options), TimedFault.STALL_DISK, seconds)
 
 
 @drill.command("isolate-leader")
-@_seconds_option(TimedFault.ISOLATE, default=5)
+@_seconds_option(TimedFault.ISOLATE)
 @_drill_options
 def isolate_leader(seconds: int, **options: Any) -> None:
     """Partition the leading master from the other masters for some seconds.
 
     Agents and clients still reach it, and must move to the new leader. Otherwise like kill-leader.
     """
-    _run(Options(**options), lambda masters: LeaderFault(masters, TimedFault.ISOLATE, seconds))
+    _drill_leader(Options(**options), TimedFault.ISOLATE, seconds)
 
 
 @drill.command("kill-agent")
@@ -142,9 +141,42 @@ def isolate_leader(seconds: int, **options: Any) -> None:
     help="Also kill the agent's launcher, the parent process of its tasks.",
 )
 @_drill_options
-def kill_agent(with_launcher: bool, **options: Any) -> None:
+def kill_agent(with_launcher: bool, **given: Any) -> None:
     """Kill a random agent of a local cluster (kill -9), and restart it."""
-    _run(Options(**options), lambda masters: AgentFault(masters, with_launcher=with_launcher))
+    options = Options(**given)
+    new_drill = partial(
+        AgentDrill,
+        rounds=options.times,
+        tasks=options.tasks,
+        role=options.role,
+        with_launcher=with_launcher,
+    )
+    _run(options, new_drill)
+
+
+@drill.command("list")
+@masters_options
+@json_option
+def list_drills(target: Target, as_json: bool) -> None:
+    """List the latest drills of the leader, including those of `drill_schedule`."""
+    with cli_errors():
+        drills = fetch_drills(resolve_masters(target))
+    rows = [asdict(row) | {"began": format_timestamp(row.began_at_ms)} for row in drills]
+    columns = DrillRow.__struct_fields__ if as_json else COLUMNS
+    print_rows(rows, columns, as_json=as_json, empty_message="no drills")
+
+
+@drill.command()
+@masters_options
+def acknowledge(target: Target) -> None:
+    """Confirm that you have seen a failed drill, so that the scheduled drills resume."""
+    with cli_errors(), resolve_masters(target, waits=True).api() as api:
+        failed = api.get(DRILLS_PATH)["summary"]["failed"]
+        api.write("POST", f"{DRILLS_PATH}/acknowledge")
+    if failed is None:
+        click.echo("no failed drill was waiting")
+    else:
+        click.echo(f"acknowledged the failure of {failed['kind']}: {failed['detail']}")
 
 
 @click.command("kill-leader")
@@ -160,27 +192,31 @@ def kill_leader(**given: Any) -> None:
     options = Options(**given)
     directory = resolve_masters(options.target).directory
     if directory is None:
-        _run(options, LeaderFault)
+        _drill_leader(options)
     else:
         kill_local_leader(directory, options.target.timeout_s, as_json=options.as_json)
 
 
-def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
+def _drill_leader(options: Options, fault: TimedFault | None = None, duration_s: int = 0) -> None:
+    new_drill = partial(
+        LeaderDrill, fault=fault, duration_s=duration_s, tasks=options.tasks, role=options.role
+    )
+    _run(options, new_drill)
+
+
+def _run(options: Options, new_drill: Callable[[Masters], Drill]) -> None:
     rounds: list[Round] = []
     with local_cluster_errors(), _choose_cluster(options) as masters:
-        fault = new_fault(masters)
-        action = run_async(lambda: fault.check(""))
+        chosen = new_drill(masters)
+        action = run_async(chosen.check)
         if options.times == 1:
             action += " once"
         else:
             action += f" {options.times} times"
         _confirm(action, is_confirmed=options.yes or options.temporary)
-        run_async(lambda: _drill(masters, fault, options, rounds))
+        run_async(lambda: _run_rounds(chosen, options.times, rounds))
     total = sum((result.damage for result in rounds), Damage())
-    stages = {
-        stage: [result.recovery.seconds[stage] for result in rounds]
-        for stage in rounds[0].recovery.seconds
-    }
+    stages = {stage: [result.seconds[stage] for result in rounds] for stage in rounds[0].seconds}
     if options.as_json:
         print(json.dumps(_to_json(action, rounds, stages, total), indent=2))
     else:
@@ -221,8 +257,8 @@ def _confirm(action: str, *, is_confirmed: bool) -> None:
         raise Failed("the drill was not confirmed, so nothing was done")
 
 
-async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[Round]) -> None:
-    """Run the rounds until one affects a task, and remove the canary whatever happens."""
+async def _run_rounds(chosen: Drill, times: int, rounds: list[Round]) -> None:
+    """Run the rounds until one affects a task, and clean up whatever happens."""
     task = asyncio.current_task()
     is_terminated = asyncio.Event()
     assert task is not None
@@ -234,26 +270,21 @@ async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             asyncio.get_running_loop().add_signal_handler(number, terminate)
-    with masters.jobs() as client:
-        canary = Canary(client, options.tasks, options.role, (options.times + 1) * ROUND_MAX_S)
-        try:
-            await canary.start()
-            while len(rounds) < options.times and not any(result.damage for result in rounds):
-                await canary.begin_round()
-                recovery = await fault.cause(canary.name)
-                rounds.append(Round(recovery, await canary.verify()))
-                click.echo(_format_round(len(rounds), rounds[-1]), err=True)
-        except asyncio.CancelledError:
-            if is_terminated.is_set():
-                raise SignalReceived from None
-            raise
-        finally:
-            await canary.remove(keep_records=any(result.damage for result in rounds))
+    try:
+        while len(rounds) < times and not any(result.damage for result in rounds):
+            rounds.append(await chosen.run_round())
+            click.echo(_format_round(len(rounds), rounds[-1]), err=True)
+    except asyncio.CancelledError:
+        if is_terminated.is_set():
+            raise SignalReceived from None
+        raise
+    finally:
+        await chosen.close()
 
 
 def _format_round(number: int, done: Round) -> str:
-    times = "  ".join(f"{stage} {value:.3f} s" for stage, value in done.recovery.seconds.items())
-    return f"{number:4}  {done.recovery.target}  {times}  tasks {done.damage}"
+    times = "  ".join(f"{stage} {value:.3f} s" for stage, value in done.seconds.items())
+    return f"{number:4}  {done.target}  {times}  tasks {done.damage}"
 
 
 def _to_json(
@@ -265,8 +296,8 @@ def _to_json(
         summary[f"{stage}_p99_s"] = nearest_rank(values, 0.99)
     rows = [
         {
-            "target": result.recovery.target,
-            **{f"{stage}_s": value for stage, value in result.recovery.seconds.items()},
+            "target": result.target,
+            **{f"{stage}_s": value for stage, value in result.seconds.items()},
             **asdict(result.damage),
         }
         for result in rounds

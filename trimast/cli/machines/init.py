@@ -83,6 +83,7 @@ def init(
     backup: str | None,
     key_file: str | None,
     generate: bool,
+    ca_fingerprint: str | None,
 ) -> None:
     """Create a cluster with this machine as its first master, and you as its administrator.
 
@@ -90,8 +91,8 @@ def init(
     Repeating it with the same options changes nothing.
     While this is the only master, repeat it with another --address to correct that. All data stays.
     """
-    if (key_file or generate) and not backup:
-        raise InvalidUsage("--key-file and --generate need --restore")
+    if (key_file or generate or ca_fingerprint) and not backup:
+        raise InvalidUsage("--key-file, --ca-fingerprint and --generate need --restore")
     if first_values and backup:
         raise InvalidUsage("--restore keeps the backup's policy; change it with `trimast config`")
     expected = cluster
@@ -137,6 +138,7 @@ def init(
                 ca_cert=ca_cert,
                 ca_key=ca_key,
                 generate=generate,
+                ca_fingerprint=ca_fingerprint,
             )
             cluster = restored.cluster
             name = restored.master_id
@@ -153,6 +155,7 @@ def init(
                 {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
                 authority=authority,
                 recipient=recovery_key.recipient,
+                authentication_key=recovery_key.authentication_key,
             )
             write_first_policy(here.identity, first_values)
         here.write_master_settings(cluster, name, endpoint)

@@ -20,7 +20,7 @@ from trimast.process.modules import child_environment, module_command
 
 
 def restore_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
-    """Add `--restore`, `--key-file` and `--generate` to a command."""
+    """Add `--restore` and the options that belong to it to a command."""
     backup = click.option(
         "--restore",
         "backup",
@@ -34,7 +34,12 @@ def restore_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT
         metavar="FILE",
         help="File with the recovery key, for --restore.  [default: standard input]",
     )
-    return backup(key(generate_option(command)))
+    fingerprint = click.option(
+        "--ca-fingerprint",
+        metavar="SHA256",
+        help="For --restore: accept a backup that is not authenticated if this is its CA.",
+    )
+    return backup(key(fingerprint(generate_option(command))))
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +69,7 @@ def restore_master(
     ca_cert: Path | None,
     ca_key: Path | None,
     generate: bool,
+    ca_fingerprint: str | None,
 ) -> RestoredCluster:
     """Write the data and the identity of the master, and log this user in.
 
@@ -82,6 +88,7 @@ def restore_master(
         "addresses": "/".join(addresses.values()),
         "user": user,
         "cluster": cluster,
+        "ca-fingerprint": ca_fingerprint,
         "key-file": key_file or STANDARD_INPUT,
     }
     arguments = [f"--{name}={value}" for name, value in options.items() if value is not None]
@@ -112,7 +119,7 @@ Keep the lost masters from starting: disable their units, or move their director
 cannot learn of this restore, so a majority of them would form a second cluster.
 Users, agents and agent tokens that were revoked after the backup are valid again: revoke them.
 Check the policy, which a backup may lack, before you release the work: trimast config
-Until that release, nothing expires, and no backup goes to backup_store.
+Until that release, nothing expires, and no backup goes to backup_store or to agents.
 
 On two more machines, so that the cluster survives the loss of a master:
     {format_token_command(for_masters, "join")}

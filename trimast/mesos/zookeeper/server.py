@@ -82,9 +82,13 @@ class ZooKeeperServer:
         log.info("zookeeper_clients_served", address=address)
         return address
 
-    def stop(self) -> None:
+    def stop_listening(self) -> None:
+        """Close the port, but keep the connected clients."""
         if self._server is not None:
             self._server.close()
+
+    def stop(self) -> None:
+        self.stop_listening()
         self.disconnect_all()
 
     async def publish(self, nodes: Nodes) -> None:

@@ -22,10 +22,12 @@ from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.identity_directory import (
     AUTHORITIES_HEADER,
     MASTERS_HEADER,
+    NAMES_HEADER,
     are_fresh,
     balancer_in,
     has_authorities,
     masters_in,
+    save_cluster_names,
 )
 from trimast.auth.known_clusters import list_master_addresses, load_identity, save_masters
 from trimast.model.identity import IdentityKind
@@ -122,7 +124,7 @@ class MasterLocator:
         self._untrusted: set[str] = set()
         self._check_at_s = 0.0
         self._look_up_at_s = 0.0
-        self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: ""}
+        self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: "", NAMES_HEADER: ""}
 
     @property
     def addresses(self) -> list[str]:
@@ -458,6 +460,7 @@ class MasterLocator:
         stored = masters_in(self.identity).items()
         if is_stale or named != {n: {k: m.get(k) for k in ("grpc", "http")} for n, m in stored}:
             save_masters(self.identity, named)
+        save_cluster_names(self.identity, self._headers[NAMES_HEADER].split())
         is_rotated = bool(authorities) and not has_authorities(self.identity, authorities)
         if not is_stale and not is_rotated:
             return

@@ -170,6 +170,9 @@ class BackupSummary(TypedDict):
     error: str
     interval_ms: int | None
     is_restore_held: bool
+    holders: list[str]
+    on_agents_at_ms: int | None
+    lacks_authentication: bool
 
 # trimast.master.views.jobs.timeline.Bar
 class Bar(TypedDict):
@@ -229,6 +232,10 @@ class ClusterSummary(TypedDict):
     scarce_results: NotRequired[list[ScarceResults]]
     scarce_checkpoints: NotRequired[int]
     keeps_unknown_results: NotRequired[bool]
+    drills: DrillSummary
+    short_services: list[ShortService]
+    stale_templates: list[StaleTemplate]
+    unsent_order: str
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -261,6 +268,30 @@ class DirectoryEntry(TypedDict):
     changed_at_ms: int
     kind: str
 
+# trimast.master.api.cluster.drill_routes.DrillListing
+class DrillListing(TypedDict):
+    drills: list[DrillRow]
+    summary: DrillSummary
+
+# trimast.model.drills.DrillRow
+class DrillRow(TypedDict):
+    id: int
+    kind: str
+    stage: str
+    detail: str
+    by: str
+    began_at_ms: int
+    ended_at_ms: int | None
+    target: str
+    instances: int
+    lost: int
+    duplicated: int
+    restarted: int
+    elected_ms: int
+    committed_ms: int
+    recovery_ms: int
+    has_canaries: bool
+
 # trimast.master.api.cluster.drill_routes.DrillState
 class DrillState(TypedDict):
     cluster: str
@@ -271,6 +302,14 @@ class DrillState(TypedDict):
     failover_epoch: int
     elected_ms: int
     committed_ms: int
+
+# trimast.model.drills.DrillSummary
+class DrillSummary(TypedDict):
+    proven: DrillRow | None
+    failed: DrillRow | None
+    latest: DrillRow | None
+    next_at_ms: int | None
+    is_overdue: bool
 
 # trimast.master.views.jobs.report.Durations
 class Durations(TypedDict):
@@ -321,6 +360,7 @@ class FailingJob(TypedDict):
     reason: str
     failed_job: str
     skipped_runs: int
+    is_problem: bool
 
 # trimast.master.views.jobs.failure_groups.FailureGroup
 class FailureGroup(TypedDict):
@@ -755,6 +795,7 @@ class MasterStatus(TypedDict):
     own_error: str | None
     spares: list[MemberHealth]
     ignored_settings: dict[str, str]
+    port_error: str
 
 # trimast.model.status.MasterToken
 class MasterToken(TypedDict):
@@ -990,6 +1031,15 @@ class ServiceVersions(TypedDict):
     versions: list[VersionRow]
     rollback_target: int | None
 
+# trimast.model.status.ShortService
+class ShortService(TypedDict):
+    name: str
+    owner: str
+    serving: int
+    wanted: int
+    is_held: bool
+    has_served: bool
+
 # trimast.master.api.access.sign_on_routes.SignOnSettings
 class SignOnSettings(TypedDict):
     provider: ProviderSettings | None
@@ -1009,6 +1059,14 @@ class Spare(TypedDict):
     raft: str
     grpc: str
     http: str
+
+# trimast.model.status.StaleTemplate
+class StaleTemplate(TypedDict):
+    id: str
+    kind: str
+    stale: list[str]
+    remaining: list[str]
+    is_at_risk: bool
 
 # trimast.master.views.jobs.report.Straggler
 class Straggler(TypedDict):

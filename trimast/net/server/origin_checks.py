@@ -104,6 +104,10 @@ class CrossSiteGuard:
         self._is_trusted = is_trusted
         self._jsonp_origins = frozenset(jsonp_origins)
 
+    def allow_jsonp(self, origins: Iterable[str]) -> None:
+        """Replace the origins that may use JSONP."""
+        self._jsonp_origins = frozenset(origins)
+
     def mount(self, app: web.Application) -> None:
         self._names.look_up()
         app.middlewares.append(self.middleware)

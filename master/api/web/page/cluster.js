@@ -1,6 +1,7 @@
 // The first page: the quorum at a glance, the work of the cluster, then its masters, the last failover and the newest events.
 
 import { h } from "./dom.js";
+import { drills } from "./drills.js";
 import { eventList } from "./events.js";
 import { failoverPanel } from "./failover.js";
 import { queue } from "./job-list.js";
@@ -36,6 +37,7 @@ export function cluster(state, actions) {
     work(state.counts),
     masters(state, actions),
     failover ? failoverPanel(failover, state.replay, state.now, { play: actions.replay, more: earlier(state.failovers.slice(1)) }) : noFailover(state),
+    drills(state.responses.drills?.data, state.now),
     panel("Events", { aside: link("all events", "events"), wide: true }, eventList(state, actions)),
   ];
 }

@@ -1,5 +1,6 @@
 // Connections to all masters, so that the page outlives the one that served it.
 
+import { followMembers } from "./members.js";
 import { prepareConnection, sessionHeaders, sessionProtocols } from "./session.js";
 
 const RETRY_MS = 250;
@@ -29,6 +30,7 @@ export class MasterConnections {
     this.open(this.home);
     this.follow(this.home);
     setInterval(() => this.discover(), DISCOVER_MS);
+    setInterval(() => followMembers(this.home, this.connected()), DISCOVER_MS);
   }
 
   isBehindProxy() {
@@ -66,6 +68,7 @@ export class MasterConnections {
         if (address && !this.byAddress.has(address)) this.open(address);
       }
       this.moveStreamToLeader();
+      followMembers(this.home, this.connected());
     }
     this.receive(message);
   }
@@ -146,6 +149,8 @@ class Connection {
     this.address = address;
     this.status = null;
     this.id = null;
+    /** @type {string[] | null} */
+    this.members = null;
     this.socket = new WebSocket(`${location.protocol === "https:" ? "wss" : "ws"}://${address}/watch?${query}`, sessionProtocols());
     this.socket.onmessage = ({ data }) => this.on(JSON.parse(data), receive);
     this.socket.onclose = () => this.end(receive, closed);
@@ -160,7 +165,10 @@ class Connection {
   on(message, receive) {
     this.resetTimeout();
     if (message.type === "hello") this.id = message.id;
-    if (message.type === "masters") this.status = message.own;
+    if (message.type === "masters") {
+      this.status = message.own;
+      this.members = message.masters.map(({ http }) => toBrowserAddress(http));
+    }
     receive(message);
   }
 

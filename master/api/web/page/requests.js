@@ -29,6 +29,7 @@ export function requests(state) {
       return {
         autopilot: { path: "/v1/autopilot", ...LIVE },
         membership: { path: "/v1/masters", ...LIVE },
+        drills: { path: "/v1/drills", interval_ms: TIMELINE_INTERVAL_MS },
         timeline: { path: "/v1/timeline", query: timelineQuery(query), interval_ms: TIMELINE_INTERVAL_MS },
         ...queueRequests(state), ...eventRequests(query, FIRST_PAGE_EVENTS), permissions,
       };

@@ -6,6 +6,7 @@ import { finishSignOn, isBackFromProvider, postToLeader, randomSecret } from "./
 
 const STORAGE_KEY = "session";
 const LINK_PREFIX = "#link=";
+const MOVED = /^#session=([^#]+)(.*)$/;
 const CHECK_MS = 5000;
 const BLOB_KEPT_MS = 60000;
 
@@ -26,6 +27,10 @@ export async function startSession(notify) {
     const link = location.hash.slice(LINK_PREFIX.length);
     history.replaceState(null, "", location.pathname);
     sessionStorage.setItem(STORAGE_KEY, await exchange(link));
+  } else if (MOVED.test(location.hash)) {
+    const [, moved, route] = location.hash.match(MOVED);
+    history.replaceState(null, "", location.pathname + route);
+    sessionStorage.setItem(STORAGE_KEY, moved);
   } else if (isBackFromProvider()) {
     sessionStorage.setItem(STORAGE_KEY, await finishSignOn());
   }
@@ -33,6 +38,12 @@ export async function startSession(notify) {
   if (!secret) throw new Error("this tab is not logged in; get a link: trimast web --link");
   addEventListener("click", (event) => download(event).catch((error) => alert(`Cannot download the file: ${error.message}`)));
   setInterval(() => reportEnd(notify), CHECK_MS);
+}
+
+/** Load the same view from another master. Each master has its own storage, so the fragment carries the session.
+ * @param {string} address */
+export function moveTo(address) {
+  location.replace(`//${address}${location.pathname}${secret ? `#session=${secret}` : ""}${location.hash}`);
 }
 
 /** Forget a session that has ended, and everything that the page shows. */

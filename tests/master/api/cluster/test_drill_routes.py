@@ -10,9 +10,10 @@ from prometheus_client import CollectorRegistry
 
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.master.api.cluster import drill_routes
-from trimast.master.api.cluster.drill_routes import DrillRoutes, parse_drill, validate_quorum
+from trimast.master.api.cluster.drill_routes import DrillRoutes, parse_drill
 from trimast.master.api.errors import ApiError
 from trimast.master.config import MasterConfig
+from trimast.master.drills.faults import validate_quorum
 from trimast.master.registry.cluster.failovers import (
     BeginDiskDrill,
     BeginDrill,
@@ -98,7 +99,7 @@ def kill_leader(local_dir: Path | None, uid: int, monkeypatch: pytest.MonkeyPatc
         transport = SimpleNamespace(get_extra_info=lambda _name: ("127.0.0.1", 5050))
         call: Any = SimpleNamespace(request=SimpleNamespace(transport=transport), audit=audit)
         unused: Any = None
-        await DrillRoutes("c", unused, unused, unused, unused, unused, local_dir).kill_leader(call)
+        await DrillRoutes("c", unused, unused, local_dir).kill_leader(call)
         await killed.wait()
 
     asyncio.run(story())

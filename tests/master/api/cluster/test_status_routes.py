@@ -13,6 +13,6 @@ def test_missing_agents_that_are_not_named_are_counted() -> None:
         cluster.disconnect(cluster.connect(f"a{number}"))
     master = Mock(registry=cluster.registry)
     master.leadership.leader = cluster.leader
-    routes = StatusRoutes(*[master] * 11)
+    routes = StatusRoutes(*[master] * 12)
     agents = asyncio.run(routes._summarize_agents())
     assert (len(agents.missing), agents.omitted) == (AGENTS_NAMED_MAX, {"missing": 2})

@@ -8,7 +8,10 @@ from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT
 from trimast.master.leader.pools.demand import find_pools, measure_demand
 from trimast.master.leader.pools.memory import Demand
+from trimast.master.registry.cluster.drill_records import DrillPlan
+from trimast.master.registry.cluster.drills import StartDrill
 from trimast.master.registry.cluster.pool_records import Stage
+from trimast.model.drills import DrillKind
 from trimast.model.ids import AgentId, JobName
 
 JOB = JobName("job")
@@ -52,6 +55,16 @@ def test_jobs_share_a_new_machine_if_both_fit(
     cluster.submit(cpus=cpus)
     cluster.submit(name="other", cpus=cpus)
     assert measure(cluster).new["cpu"] == machines
+
+
+def test_the_canary_of_a_drill_needs_no_machine_but_the_job_behind_it_does(
+    cluster: FleetCluster,
+) -> None:
+    cluster.decide(StartDrill(DrillPlan(DrillKind.KILL, 0, JOB, 1)))
+    cluster.submit()
+    assert measure(cluster).new["cpu"] == 0
+    cluster.submit(name="other")
+    assert measure(cluster).new["cpu"] == 1
 
 
 def test_a_pool_that_may_have_no_machines_can_run_no_job(cluster: FleetCluster) -> None:

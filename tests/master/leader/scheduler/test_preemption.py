@@ -15,12 +15,15 @@ from trimast.master.leader.scheduler.preemption import (
     preempt_instances,
 )
 from trimast.master.leader.scheduler.reservations import maintain_reservations
+from trimast.master.registry.cluster.drill_records import DrillPlan
+from trimast.master.registry.cluster.drills import StartDrill
 from trimast.master.registry.jobs.records import ReservedRoom
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import RecordReservation
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.records import JobVolume
+from trimast.model.drills import DrillKind
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.task_lifecycle import TaskState
@@ -58,6 +61,12 @@ def test_a_priority_preempts_after_a_delay_if_enabled(
     cluster = behind_lower_priority(1)
     cluster.configure(preempt=preempt)
     assert find_victims(cluster, waited_ms) == victims
+
+
+def test_the_canary_of_a_drill_preempts_nothing() -> None:
+    cluster = behind_lower_priority(1)
+    cluster.decide(StartDrill(DrillPlan(DrillKind.KILL, 0, cluster.job().info.name, 1)))
+    assert find_victims(cluster, PREEMPT_AFTER_MS) == []
 
 
 def test_a_claimant_that_has_left_the_queue_only_uses_up_its_turn() -> None:

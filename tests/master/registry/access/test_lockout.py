@@ -49,7 +49,7 @@ BEGIN = BeginLockout(
     recipient="age1new",
 )
 WITHOUT_CREDENTIALS = {
-    *("version", "_rules", "revoked_masters", "retired_masters", "retired_hosts"),
+    *("version", "_rules", "revoked_masters", "retired_masters", "retired_hosts", "backup_holders"),
     *("origins", "shut_out", "unstarted_masters"),
     *("ca.pem", "masters.json", "former-masters", "balancer", "cluster-names"),
 }

@@ -47,7 +47,7 @@ HISTORY = """
     members monthly_usage
 """
 OF_THE_CLUSTER = """
-    job_rules
+    job_rules agent_backups backup_holders drills
     epoch leader_id agents roles machines pools pool_machines at_ms clock backups identity
     removed_agents restore slurm_ids command_version rules_version changes skew_ms commit_index
     authorities version revoked_masters retired_masters lockout

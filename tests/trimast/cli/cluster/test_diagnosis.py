@@ -11,6 +11,7 @@ from trimast.cli.cluster.problem import NAMED_MAX, Problem
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, PilotedMaster, WaitReason
 from trimast.model.disk_use import UserDiskUse
+from trimast.model.drills import DrillSummary
 from trimast.model.impairment import Impairment
 from trimast.model.status import (
     AgentSummary,
@@ -23,6 +24,8 @@ from trimast.model.status import (
     MasterStatus,
     MemberHealth,
     MissingAgent,
+    ShortService,
+    StaleTemplate,
     WaitingJob,
 )
 
@@ -437,3 +440,41 @@ def test_a_backup_in_a_store_needs_no_note() -> None:
 def test_waiting_is_not_the_only_advice_for_a_master_that_may_be_revoked() -> None:
     [problem] = with_master("m2", own_error="it knows no leader").problems
     assert "trimast join --replace m2" in problem.remedy
+
+
+@pytest.mark.parametrize(
+    ("is_held", "has_served", "line"),
+    [
+        (False, True, "Problem: service db: 0 of 1 instances serve"),
+        (True, True, "Note: service db: it is held, and 0 of 1 instances serve"),
+        (False, False, "Note: service db: it has not served yet"),
+    ],
+)
+def test_only_a_service_that_has_served_and_is_not_held_is_a_problem(
+    is_held: bool, has_served: bool, line: str
+) -> None:
+    service = ShortService("db", "ann", 0, 1, is_held=is_held, has_served=has_served)
+    diagnosis = diagnose(reports(), structs.replace(SUMMARY, short_services=[service]), 0)
+    assert line in map(str.strip, format_diagnosis(diagnosis, 0))
+    assert diagnosis.healthy == line.startswith("Note")
+
+
+@pytest.mark.parametrize(
+    ("fields", "problem"),
+    [
+        ({"unsent_order": "Welcome: out of range"}, "could not send an order"),
+        ({"drills": DrillSummary(is_overdue=True)}, "drill is overdue"),
+        (
+            {"stale_templates": [StaleTemplate("ab", "master", ["m1:5050"], [], is_at_risk=True)]},
+            "master template ab, none can still be found",
+        ),
+    ],
+)
+def test_what_fails_without_a_symptom_is_a_problem(fields: dict[str, Any], problem: str) -> None:
+    [found] = diagnose(reports(), structs.replace(SUMMARY, **fields), 0).problems
+    assert problem in found.problem
+
+
+def test_a_shared_port_that_a_master_cannot_open_is_a_problem() -> None:
+    [found] = with_master("m2", port_error="the port is in use").problems
+    assert "master m2 lacks a service of the cluster" in found.problem

@@ -2,8 +2,8 @@ from typing import Any
 
 import pytest
 
-from trimast.cli.drill.canary import Damage, Record, judge_long, judge_short
 from trimast.cli.drill.commands import nearest_rank
+from trimast.model.canary import Damage, Record, judge_long, judge_short
 
 FIRST = {0: Record(("a",), 10)}
 

@@ -1,0 +1,1 @@
+"""Drills: the leader suffers a fault on purpose, and its successor judges the result."""
