@@ -67,6 +67,7 @@ class Rule:
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
+    REQUEUE_SCRIPTS: Final = _RELEASE_2_1
 
 
 CAPABILITIES: Final = {

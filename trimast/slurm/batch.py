@@ -12,7 +12,13 @@ from trimast.jobs.description import add_suffix, validate_utf8
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import BATCH_ENTRY, SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
+from trimast.model.jobs.choices import (
+    BATCH_ENTRY,
+    SLURM_IDS,
+    SLURM_REQUEUE,
+    SLURM_SCRIPT,
+    SLURM_SIGNAL,
+)
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
@@ -26,6 +32,8 @@ if TYPE_CHECKING:
 _SIGNAL_LEAD_S: Final = 60
 _STEP: Final = re.compile(r"^[ \t]*(?:time |exec )?srun( (?:\\\n|[^\n#;|&])*)", re.MULTILINE)
 """Matches a line that begins with `srun`, and its arguments."""
+_REQUEUE_EXIT_CODE: Final = 199
+"""Neither a shell nor a signal causes this code."""
 _ECHOED_OPTIONS: Final = {
     "account": "SLURM_JOB_ACCOUNT",
     "cpus-per-gpu": "SLURM_CPUS_PER_GPU",
@@ -133,6 +141,8 @@ class BatchJob:
         variables |= self._describe_streams()
         variables |= self._request.parse("signal", self._schedule_signal) or {}
         variables |= {**job.env, SLURM_IDS: ""}
+        if not self.fields.get("at_most_once"):
+            variables[SLURM_REQUEUE] = str(_REQUEUE_EXIT_CODE)
         verbatim = {
             key: job.verbatim[key] for key in job.verbatim if key not in ("output", "error")
         }

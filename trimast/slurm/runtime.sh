@@ -220,7 +220,29 @@ _run_job() {
         cat "$_state/refusal" >&2
         exit 1
     fi
+    [[ ! -e $_state/requeue ]] || exit "$TRIMAST_SLURM_REQUEUE"
+    [[ $_code != "$TRIMAST_SLURM_REQUEUE" ]] || _code=1
     exit $_code
+}
+
+# Ends the attempt, and asks for another. As in Slurm, the script and its tasks get SIGTERM, and SIGKILL 30 s later.
+_requeue() {
+    local _script
+    [[ $TRIMAST_SLURM_REQUEUE ]] || _refuse "the job cannot be requeued, because it has --no-requeue"
+    case $* in
+    "$SLURM_JOB_ID" | "${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID") ;;
+    *) _refuse "requeue $*: a job can requeue only itself; pass \$SLURM_JOB_ID" ;;
+    esac
+    # Each task may ask, and so may the handler of the SIGTERM.
+    mkdir "$_state/requeue" 2>/dev/null || return 0
+    : >"$_state/stopping"
+    _script=$(cat "$_state/pids/script")
+    (
+        trap '' "${_stop_signals[@]}"
+        sleep 0.2 # The caller learns of the success first.
+        _send_signal TERM ''
+        timeout 30 tail -f -s 0.2 --pid="$_script" /dev/null || _send_signal KILL ''
+    ) </dev/null &>/dev/null &
 }
 
 # srun
@@ -456,7 +478,7 @@ srun*) _run_step "$@" ;;
     echo "trimast: scontrol $*: is not available; use trimast job show $TRIMAST_JOB" >&2
     exit 1
     ;;
-"scontrol requeue"*) _refuse "a job cannot requeue itself; this attempt fails, and --retries N starts it again" ;;
+"scontrol requeue "*) _requeue "${@:2}" ;;
 sbcast*) cp "$@" || _refuse "cannot copy the file" ;;
 "module "*purge | "module reset" | "module list" | "module unload "* | "ml "*purge | "ml ") ;;
 module* | ml*) _refuse "$*: this agent has no environment modules; install them, or use --image or --env PATH" ;;

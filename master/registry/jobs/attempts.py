@@ -62,6 +62,8 @@ class EndReason(StrEnum):
     MACHINE_RESTARTED = "machine_restarted"
     LAUNCHER_FAILED = "launcher_failed"
     IMAGE_CHANGED = "image_changed"
+    REQUEUED = "requeued"
+    """Its Slurm script has called `scontrol requeue`."""
 
 
 class Blame(Enum):
@@ -97,6 +99,7 @@ BLAME: Final = {
     EndReason.UPDATED: Blame.REQUEST,
     EndReason.GANG: Blame.REQUEST,
     EndReason.SUPERSEDED: Blame.REQUEST,
+    EndReason.REQUEUED: Blame.REQUEST,
 }
 
 

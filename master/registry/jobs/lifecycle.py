@@ -60,7 +60,7 @@ class FinishedAttempt(Value):
 
     Attributes:
         at_ms: The time at which its termination was committed, on the cluster clock.
-        reason: Why it was lost, or None if it was not.
+        reason: Why it was lost, or REQUEUED; otherwise None.
     """
 
     outcome: AttemptOutcome
@@ -122,6 +122,11 @@ def next_step(
     if finished.outcome in NEVER_STARTED or is_lost_unstarted:
         return replace(waiting, losses=instance.losses)
 
+    if finished.reason is EndReason.REQUEUED:
+        # The backoff slows down a script that does nothing but requeue itself.
+        requeues = 1 if finished.ran_ms >= HEALTHY_MS else instance.losses + 1
+        delay_ms = loss_backoff_ms(f"{job.name}.{number}", requeues)
+        return replace(waiting, losses=requeues, not_before_ms=finished.at_ms + delay_ms)
     if finished.reason is not None and BLAME[finished.reason] is Blame.PLATFORM:
         return _after_loss(f"{job.name}.{number}", waiting, instance.losses, finished)
     # Frequent losses for which the platform is not to blame count as failures.

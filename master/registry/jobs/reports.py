@@ -32,6 +32,7 @@ from trimast.master.registry.services.surges import abandon_outgoing
 from trimast.master.registry.services.targets import move_to_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.choices import SLURM_REQUEUE
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.refusal import RefusalReason
 from trimast.model.releases import Rule
@@ -224,6 +225,10 @@ def _finish_attempt(
             reason_of_loss = explain_loss(update, is_inherited=state.is_inherited(task))
             record = replace(record, reason=reason_of_loss)
         finished = replace(finished, reason=record.reason)
+    elif _has_requeued_itself(state, job, record):
+        message = "it has requeued itself"
+        record = replace(record, reason=EndReason.REQUEUED, exit_code=None, message=message)
+        finished = replace(finished, reason=record.reason)
     if record.last_error_line and record.is_success:
         state.jobs.attempts.keep_warning(name, record.last_error_line)
     summary = update.summary or NO_SUMMARY
@@ -286,6 +291,14 @@ def _finish_attempt(
     record_end(state, job, record, fence=task.fence, taken=summary.checkpoint)
     state.jobs.put(job, at_ms)
     return stopped
+
+
+def _has_requeued_itself(state: RegistryState, job: JobRecord, record: Attempt) -> bool:
+    # A script may also ask for it in its handler for the signal of the time limit.
+    if not record.exit_code or record.reason not in (EndReason.EXITED, EndReason.TIME_LIMIT):
+        return False
+    code = dict(job.info.run.template.command.environment).get(SLURM_REQUEUE)
+    return code == str(record.exit_code) and state.follows(Rule.REQUEUE_SCRIPTS)
 
 
 def _keeps_failure(job: JobRecord, number: int, instance: Instance) -> bool:

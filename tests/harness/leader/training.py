@@ -51,6 +51,7 @@ class Training(StoreCluster):
         self.harmed: set[CheckpointId] = set()
         self.is_store_up = "results" in fields
         self.run_ms = 0
+        self.exit_code: int | None = None
         super().__init__(settings=LeaderSettings(agent_timeout_ms=3_000))
         for agent_id in agents:
             self.connect(agent_id)
@@ -121,6 +122,8 @@ class Training(StoreCluster):
     def exit(self, task_id: str, state: TaskState = TaskState.FAILED, **details: Any) -> None:
         [agent_id] = [agent for agent, task in self.list_tasks() if task == task_id]
         update = self.ended(TaskId(task_id), state, agent_id)
+        if state is TaskState.FAILED and self.exit_code is not None:
+            update = replace(update, exit_code=self.exit_code)
         plan = self.processes.get(TaskId(task_id))
         if plan is None:
             update = replace(update, reason=StatusReason.TASK_KILLED_DURING_LAUNCH)

@@ -32,6 +32,22 @@ def test_an_instance_runs_the_submitted_text_with_its_own_index_and_id(tmp_path:
     assert [path.name for path in tmp_path.iterdir()] == ["logs"]
 
 
+@pytest.mark.parametrize(
+    ("body", "options", "exit_code"),
+    [
+        ("scontrol requeue $SLURM_JOB_ID", "", 199),
+        ("scontrol requeue $SLURM_JOB_ID; srun sleep 600", "", 199),
+        ("trap 'scontrol requeue $SLURM_JOB_ID; exit 0' USR1; kill -USR1 $$", "", 199),
+        ("exit 199", "", 1),
+        ("scontrol requeue $SLURM_JOB_ID", "--no-requeue", 1),
+    ],
+)
+def test_only_a_requeue_exits_with_the_code_that_asks_for_another_attempt(
+    body: str, options: str, exit_code: int
+) -> None:
+    assert run(body, options).returncode == exit_code
+
+
 def test_a_script_gets_the_assigned_ids_and_keeps_an_earlier_output_file(tmp_path: Path) -> None:
     Path("job.slurm").write_text("echo $SLURM_ARRAY_JOB_ID $SLURM_JOB_ID")
     Path("slurm-7_1.out").write_text("earlier\n")
@@ -72,7 +88,7 @@ def test_with_amd_the_gpu_of_a_task_of_srun_is_the_first_for_hip() -> None:
         ("srun --export=NONE true", "use env"),
         ("scontrol show hostnames 'n[1-2]'", "one node"),
         ("sbatch next.slurm", "trimast submit"),
-        ("bash -lc 'scontrol requeue 1'", "--retries"),
+        ("bash -lc 'scontrol requeue 1'", "only itself"),
     ],
 )
 def test_a_refused_command_fails_a_script_that_ignores_errors(command: str, reason: str) -> None:

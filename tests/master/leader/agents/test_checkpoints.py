@@ -34,6 +34,7 @@ from trimast.model.agent_link import StopAnnounced
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
 from trimast.model.jobs.checkpoints import CheckpointNeed
+from trimast.model.jobs.choices import SLURM_REQUEUE
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
@@ -535,3 +536,16 @@ def test_no_pair_of_faults_gives_an_attempt_a_stale_checkpoint_or_silently_none(
     training.work(3)
     training.finish()
     check_resumptions(training, is_gang)
+
+
+@pytest.mark.parametrize("variables", [{SLURM_REQUEUE: "199"}, {}])
+def test_a_requeued_script_resumes_without_a_retry(variables: dict[str, str]) -> None:
+    training = Training(A1, env=variables)
+    training.exit_code = 199
+    training.exit("job.0.0")
+    if variables:
+        assert training.finish() == [(0, "")]
+        first, _ = attempt_rows(training.registry, training.job(), range(1))
+        assert first.reason == "requeued"
+    else:
+        assert training.job().number_failed == 1
