@@ -30,10 +30,11 @@ from trimast.master.leader.frameworks.subscription import (
     on_tasks_retired,
 )
 from trimast.master.leader.holders.results import on_copies_decided
+from trimast.master.leader.grace_periods import kill_tasks
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.handover import on_handover_decided
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
-from trimast.master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
+from trimast.master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
 from trimast.master.leader.jobs.time_limits import list_attempts, send_time_limits
 from trimast.master.leader.jobs.volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.operator_commands import on_operators_conversion_decided
@@ -256,7 +257,7 @@ def on_command_decided(
             return []
         case DeleteVolume() | AdoptVolumes() as command:
             stopped = _tasks_of(outcome)
-            effects = kill_tasks(state.agents, stopped)
+            effects = kill_tasks(state, stopped)
             effects += on_volumes_changed(state, command.agent_id, now_ms)
             update_jobs(state, [task.instance_id.job for task in stopped], now_ms)
             return _respond_to_operator(event) + effects

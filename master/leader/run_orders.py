@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.results.inputs import with_first_holders
+from trimast.master.leader.grace_periods import limit_grace
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.secrets import find_secret, validate_use
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
@@ -53,7 +54,7 @@ def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder
 def _order_for_framework(state: LeaderState, task: TaskRecord) -> RunTask:
     order = RunTask(
         task.framework_id,
-        task.info,
+        limit_grace(state, task.info),
         task.fence,
         user="",
         group_size=task.group_size,
@@ -115,7 +116,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
     options = pin_local_image(state.registry, job, task, options)
     return RunTask(
         JOBS,
-        task_info,
+        limit_grace(state, task_info),
         task.fence,
         user="",
         role=job.info.policy.role,

@@ -74,11 +74,14 @@ class Drain(Value):
         is_maintenance: Whether the maintenance of the agent's machine is the only reason, so that
             the drain ends with it.
         grace_max_ms: The longest grace period of any task that is killed there, or None.
+        ends_by_deadline: Whether grace periods end at the deadline. Otherwise they begin there, as
+            the operator API of Mesos promises.
     """
 
     deadline_ms: int | None
     is_maintenance: bool = False
     grace_max_ms: int | None = None
+    ends_by_deadline: bool = False
 
 
 class PlannedDrain(Value):
@@ -304,9 +307,11 @@ class KillRequest(Value):
 
     Attributes:
         grace_ms: The grace period. None selects the task's own, or else the agent's default.
+        at_ms: The cluster time of the request, or 0 if that is not known.
     """
 
     grace_ms: int | None
+    at_ms: int = 0
 
 
 class TaskRecord(Value):

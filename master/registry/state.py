@@ -36,9 +36,11 @@ from trimast.master.registry.records import (
     AutopilotRecord,
     BackupRecord,
     ClusterIdentity,
+    Drain,
     FrameworkRecord,
     IdCounter,
     JobVolume,
+    KillRequest,
     MachineId,
     MachineRecord,
     OperationRecord,
@@ -328,6 +330,16 @@ class RegistryState:
                 amounts += executor.resources
             held[task.participant] = held.get(task.participant, NOTHING) + amounts.amounts
         return held
+
+    def request_kill(self, grace_ms: int | None = None) -> KillRequest:
+        """Return a request that is made now."""
+        at_ms = self.clock_ms if self.follows(Rule.LIMIT_GRACE_PERIODS) else 0
+        return KillRequest(grace_ms, at_ms)
+
+    def plan_drain(self, deadline_ms: int | None) -> Drain:
+        """Return the drain that an operator's deadline, on the cluster clock, stands for."""
+        ends_by_deadline = deadline_ms is not None and self.follows(Rule.END_TASKS_BY_DEADLINE)
+        return Drain(deadline_ms, ends_by_deadline=ends_by_deadline)
 
     def follows(self, rule: RulesVersion) -> bool:
         """Return whether an entry of `Rule` is adopted, so that every master knows it."""

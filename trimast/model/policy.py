@@ -105,6 +105,10 @@ class ClusterPolicy:
     The victims are jobs of its role whose priority is lower by at least 10, and jobs of other roles
     while its own role is below its guarantee. Preempted instances are restarted later.
     """
+    kill_grace_max_ms: Annotated[int, Meta(ge=0), Since(Rule.LIMIT_GRACE_PERIODS)] = 900_000
+    """Maximum time between the stop signal of a task and SIGKILL (15 minutes by default). A longer
+    grace period is shortened.
+    """
     share_half_life_ms: Annotated[int, Meta(ge=0)] = 7 * DAY_MS
     """Half-life of past usage in fair sharing (7 days by default).
 

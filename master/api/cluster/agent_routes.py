@@ -13,7 +13,7 @@ from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
-from trimast.master.registry.records import AgentRecord, Drain
+from trimast.master.registry.records import AgentRecord
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.registry.results.holders import count_results_only_on
 from trimast.master.views.cluster.agent_health import LISTED_STATES, listed_state
@@ -88,7 +88,8 @@ class DrainRequest(Body, frozen=True):
     """How to drain an agent.
 
     Attributes:
-        deadline_ms: The time after which its remaining tasks are killed. By default, they finish.
+        deadline_ms: The time by which its tasks are gone. Each gets its stop signal one grace
+            period earlier. By default, they finish.
         at_ms: When the drain begins, since the Unix epoch; by default now. Until then, the agent
             takes the batch jobs that end in time. `deadline_ms` counts from then.
     """
@@ -189,7 +190,7 @@ class AgentRoutes:
         deadline_ms: int | None = None
         if body.deadline_ms is not None:
             deadline_ms = call.leader.clock_ms() + body.deadline_ms
-        await call.commit(DrainAgent(agent.agent_id, Drain(deadline_ms)))
+        await call.commit(DrainAgent(agent.agent_id, call.registry.plan_drain(deadline_ms)))
 
     @route("POST", "/v1/agents/{agent_id}/activate", Verb.OPERATE)
     async def activate_agent(self, call: Call, agent_id: str) -> None:

@@ -71,7 +71,7 @@ from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import BATCH_JOBS_MAX, KEY_MARK, NAME_CHARS_MAX, name_of
-from trimast.model.jobs.notes import list_notes
+from trimast.model.jobs.notes import list_notes, note_long_grace
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.rules import find_defaults, validate_job_rules
 from trimast.model.jobs.spec import JobSpec
@@ -557,7 +557,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
             error.args = (str(error).replace(job.name, show_name(call.registry, job.name)),)
         raise
     stored = call.registry.jobs.find(job.name)
-    notes = list(list_notes(job))
+    notes = [*list_notes(job), *note_long_grace(job, call.leader.state.settings.kill_grace_max_ms)]
     if before is None and job.policy.is_shared:
         notes += _note_shared_namesakes(call, job)
     if before is not None and stored is not None:

@@ -6,6 +6,7 @@ from typing import Final
 from trimast.master.leader.agent_changes import update_allocator
 from trimast.master.leader.closing_times import follow_maintenance_schedule, machine_ids_of
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
+from trimast.master.leader.grace_periods import find_grace_ms, order_kill
 from trimast.master.leader.jobs.stops import stop_attempts
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
@@ -16,7 +17,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.records import JobRecord, StopReason
-from trimast.master.registry.records import AgentRecord, MachineId, TaskRecord
+from trimast.master.registry.records import AgentRecord, Drain, MachineId, TaskRecord
 from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -33,8 +34,8 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
     agent = state.registry.agents.get(agent_id)
     link = state.agents.active_link(agent_id)
     kills: list[LeaderEffect] = []
-    if agent is not None and link is not None and link.grace_max_ms != _grace_max_ms(agent):
-        kills = resend_kills(link, agent, state.registry.tasks_of_agent(agent_id))
+    if agent is not None and link is not None and link.drain != agent.drain:
+        kills = resend_kills(state, link, state.registry.tasks_of_agent(agent_id))
     rescissions = update_allocator(state, agent_id, now_ms)
     if agent is not None and agent.rules.accepts_tasks:
         return rescissions
@@ -44,21 +45,15 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
 
 
 def resend_kills(
-    link: AgentLink, agent: AgentRecord, tasks: Iterable[TaskRecord]
+    state: LeaderState, link: AgentLink, tasks: Iterable[TaskRecord]
 ) -> list[LeaderEffect]:
     """Adopt the limit that an agent's drain puts on grace periods, and repeat its pending kills."""
-    link.grace_max_ms = _grace_max_ms(agent)
+    link.drain = state.registry.agents[link.agent_id].drain
     return [
-        SendOrder(link.link_id, link.order_kill(task))
+        SendOrder(link.link_id, order_kill(state, task))
         for task in tasks
         if task.kill is not None and not task.state.is_terminal
     ]
-
-
-def _grace_max_ms(agent: AgentRecord) -> int | None:
-    if agent.drain is None:
-        return None
-    return agent.drain.grace_max_ms
 
 
 def find_down_machines(state: LeaderState, agent: AgentRecord) -> list[MachineId]:
@@ -78,7 +73,7 @@ def validate_activation(state: LeaderState, agent: AgentRecord) -> str | None:
 
 
 def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Begin planned drains, move services that fit elsewhere, and stop tasks at the deadline."""
+    """Begin planned drains, move services that fit elsewhere, and stop tasks by the deadline."""
     state.reschedule(PeriodicTask.DRAIN_AGENTS, now_ms, is_more=False)
     follow_maintenance_schedule(state)
     effects: list[LeaderEffect] = []
@@ -95,8 +90,6 @@ def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEffect]:
     assert agent.drain is not None
-    deadline_ms = agent.drain.deadline_ms
-    is_overdue = deadline_ms is not None and state.clock_ms(now_ms) >= deadline_ms
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
     overdue: list[InstanceId] = []
@@ -107,6 +100,7 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
             continue
         if state.registry.restore.protects(task):
             continue
+        is_overdue = _is_due(state, agent.drain, task, now_ms)
         if task.framework_id == JOBS:
             instance_id = task.instance_id
             if is_overdue:
@@ -128,6 +122,14 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
                 moved += 1
             effects += stops
     return effects + stop_attempts(state, state.registry.jobs, overdue, StopReason.DRAINED, now_ms)
+
+
+def _is_due(state: LeaderState, drain: Drain, task: TaskRecord, now_ms: int) -> bool:
+    """Return whether a drain must send a task its stop signal now."""
+    if drain.deadline_ms is None:
+        return False
+    lead_ms = find_grace_ms(state, task) if drain.ends_by_deadline else 0
+    return state.clock_ms(now_ms) >= drain.deadline_ms - lead_ms
 
 
 def _move(

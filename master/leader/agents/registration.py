@@ -274,7 +274,7 @@ def _activate(
 ) -> list[LeaderEffect]:
     """Send what has waited for the end of the handshake."""
     record = state.registry.agents[link.agent_id]
-    effects = resend_kills(link, record, tasks)
+    effects = resend_kills(state, link, tasks)
     effects += send_time_limits(state, tasks)
     effects += publish_survivors(state, link.link_id, now_ms)
     if record.is_audit_due and link.incarnation.id:

@@ -22,6 +22,7 @@ from trimast.master.leader.events import (
 from trimast.master.leader.frameworks.operation_feedback import finished_update
 from trimast.master.leader.frameworks.paced_responses import respond_in_batches
 from trimast.master.leader.frameworks.status_updates import master_update, state_known_to
+from trimast.master.leader.grace_periods import order_kill
 from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.restore_hold import may_run_unknown
@@ -251,4 +252,4 @@ def on_kill_decided(
     link = state.agents.active_link(task.agent_id)
     if link is None:
         return []  # The order is in the registry, and is sent when the agent reconnects.
-    return [SendOrder(link.link_id, link.order_kill(task))]
+    return [SendOrder(link.link_id, order_kill(state, task))]

@@ -29,6 +29,7 @@ from trimast.master.leader.frameworks.operation_feedback import send_operation_u
 from trimast.master.leader.frameworks.paced_responses import respond_in_batches
 from trimast.master.leader.frameworks.status_updates import deliver_all
 from trimast.master.leader.frameworks.unanswered_offers import clear_filters_of, share_backoff
+from trimast.master.leader.grace_periods import order_kill
 from trimast.master.leader.presence import FrameworkStream, ProposedUpdate, StreamId
 from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.state import LeaderState
@@ -304,7 +305,7 @@ def on_tasks_retired(
         link = state.agents.active_link(task.agent_id)
         if link is None:
             continue  # The task will be killed when its agent reconnects.
-        effects.append(SendOrder(link.link_id, link.order_kill(task)))
+        effects.append(SendOrder(link.link_id, order_kill(state, task)))
         if task.info.executor is not None:
             executor_id = task.info.executor.executor_id
             executors[SendOrder(link.link_id, ShutDownExecutor(framework_id, executor_id))] = None

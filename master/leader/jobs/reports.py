@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
+from trimast.master.leader.grace_periods import kill_tasks
+from trimast.master.leader.jobs.stops import stop_if_cancelled
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.scheduler.failed_starts import (
     judge_failed_start,
@@ -128,7 +129,7 @@ def on_instance_reports_decided(
     stop_if_cancelled(state, names, now_ms)
     if event.outcome.freed_on:
         _on_services_exited(state, names, freed_agents, now_ms)
-    effects = kill_tasks(state.agents, event.outcome.tasks)
+    effects = kill_tasks(state, event.outcome.tasks)
     effects += prefetch_behind(state, event.outcome.began, now_ms)
     return effects + _confirm(state.agents, command.updates, reports)
 

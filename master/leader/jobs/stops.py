@@ -4,8 +4,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from trimast.master.leader.agent_changes import apply_agent_event
-from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
+from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.grace_periods import kill_tasks
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.liveness.brake import Purpose
 from trimast.master.leader.liveness.events import AgentForgotten
@@ -138,17 +139,7 @@ def on_instances_stopped(
     update_jobs(state, (command.job,), now_ms)
     stop_if_cancelled(state, (command.job,), now_ms)
     keep_room_for_replacements(state, command.job, now_ms)
-    return kill_tasks(state.agents, event.outcome.tasks)
-
-
-def kill_tasks(agents: AgentTracker, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
-    """Kill the tasks on connected agents. The others are killed when their agent reconnects."""
-    effects: list[LeaderEffect] = []
-    for task in tasks:
-        link = agents.active_link(task.agent_id)
-        if link is not None:
-            effects.append(SendOrder(link.link_id, link.order_kill(task)))
-    return effects
+    return kill_tasks(state, event.outcome.tasks)
 
 
 def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

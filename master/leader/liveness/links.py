@@ -5,17 +5,9 @@ from typing import Final, Self
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.records import Drain
 from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation, ServiceTask
-from trimast.model.agent_link import (
-    DEFAULT_GRACE_MS,
-    NO_MACHINE_REPORT,
-    Hello,
-    KillTask,
-    LinkId,
-    MachineReport,
-    TaskSample,
-)
+from trimast.model.agent_link import NO_MACHINE_REPORT, Hello, LinkId, MachineReport, TaskSample
 from trimast.model.ids import AgentId, TaskId, TaskKey
 
 MS_PER_AGENT: Final = 5
@@ -41,7 +33,7 @@ class AgentLink(Struct):
             that only the registry has, while the hold after a restore leaves them alone.
         incarnation: That of its hello, with only the oldest ancestor, for `judge_claim`.
         displaced_ms: When this link has replaced another open one, or None.
-        grace_max_ms: The limit that its drain puts on grace periods, or None.
+        drain: The drain that bounds the kill orders which it has got, or None.
         machine: Its latest report about its machine.
     """
 
@@ -64,7 +56,7 @@ class AgentLink(Struct):
     missing_tasks: dict[TaskKey, int] = field(default_factory=dict)
     incarnation: Incarnation = NO_INCARNATION
     displaced_ms: int | None = None
-    grace_max_ms: int | None = None
+    drain: Drain | None = None
     machine: MachineReport = NO_MACHINE_REPORT
     copies_results: bool = False
 
@@ -90,14 +82,3 @@ class AgentLink(Struct):
             incarnation=incarnation,
             copies_results=hello.copies_results,
         )
-
-    def order_kill(self, task: TaskRecord) -> KillTask:
-        """Return the order to kill a task of this agent."""
-        grace_ms = None if task.kill is None else task.kill.grace_ms
-        if self.grace_max_ms is not None:
-            if grace_ms is None:
-                grace_ms = task.info.kill_grace_ms
-            if grace_ms is None:
-                grace_ms = DEFAULT_GRACE_MS  # The leader does not know the agent's setting.
-            grace_ms = min(grace_ms, self.grace_max_ms)
-        return KillTask(task.framework_id, task.info.task_id, grace_ms)

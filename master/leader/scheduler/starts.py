@@ -9,7 +9,7 @@ from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.stops import kill_tasks
+from trimast.master.leader.grace_periods import kill_tasks
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.scheduler.failed_starts import find_blamed_start
@@ -343,7 +343,7 @@ def _retire_predecessors(
             # Until then, the attempt and its successor both count against the quota.
             state.outage_backlog.to_exclude[task.agent_id] = None
             state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, now_ms, now_ms)
-    return kill_tasks(state.agents, given_up)
+    return kill_tasks(state, given_up)
 
 
 def _settle_promises(

@@ -12,7 +12,8 @@ from msgspec import Struct, field
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.stops import kill_tasks, stop_later
+from trimast.master.leader.grace_periods import kill_tasks
+from trimast.master.leader.jobs.stops import stop_later
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
@@ -99,7 +100,7 @@ def on_rollout_finished(
     keep_room_for_replacements(state, name, now_ms)
     if job is not None and job.has_surplus:  # A rollback may have restored fewer items.
         stop_later(state, name, now_ms)
-    return kill_tasks(state.agents, event.outcome.tasks)
+    return kill_tasks(state, event.outcome.tasks)
 
 
 def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

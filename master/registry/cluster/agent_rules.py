@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.records import Drain, Participant, PlannedDrain, Restriction
+from trimast.master.registry.records import Participant, PlannedDrain, Restriction
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import validate_granted_roles
 from trimast.model.ids import AgentId
@@ -82,7 +82,7 @@ class PlanDrain(Command):
             return refused(RefusalReason.INVALID, detail)
         begin_ms = self.at_ms - commit.skew_ms
         deadline_ms = None if self.deadline_ms is None else begin_ms + self.deadline_ms
-        plan = PlannedDrain(begin_ms, Drain(deadline_ms))
+        plan = PlannedDrain(begin_ms, state.plan_drain(deadline_ms))
         state.agents[self.agent_id] = replace(agent, planned_drain=plan)
         return APPLIED
 

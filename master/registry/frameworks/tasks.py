@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from trimast.master.registry.command import EXCLUSIVE_WEIGHT, Command, Commit
 from trimast.master.registry.frameworks.reservations import validate_parts
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
-from trimast.master.registry.records import KillRequest, TaskRecord, executor_key
+from trimast.master.registry.records import TaskRecord, executor_key
 from trimast.master.registry.retention import truncate_update
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
@@ -155,7 +155,7 @@ class RequestKill(Command):
         task = state.tasks.get(TaskKey(self.framework_id, self.task_id))
         if task is None or task.state.is_terminal:
             return refused(RefusalReason.TASK_UNKNOWN, self.task_id)
-        task = replace(task, kill=KillRequest(self.grace_ms))
+        task = replace(task, kill=state.request_kill(self.grace_ms))
         state.replace_task(task)
         return Applied(task)
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from trimast.master.registry.jobs.attempts import BLAME, Blame, EndReason
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.state import JobsState
-from trimast.master.registry.records import KillRequest, TaskRecord
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, TaskId, TaskKey
@@ -200,7 +200,7 @@ def stop_task(state: RegistryState, task_id: TaskId) -> TaskRecord:
     """Request that a task be killed. Every leader repeats the order until it terminates."""
     task = state.tasks[TaskKey(JOBS, task_id)]
     if task.kill is None:
-        task = replace(task, kill=KillRequest(None))
+        task = replace(task, kill=state.request_kill())
         state.replace_task(task)
     return task
 

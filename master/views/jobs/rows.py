@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from trimast.master.leader.grace_periods import find_kill_time_ms
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
@@ -171,6 +172,7 @@ class InstanceRow(Struct, frozen=True):
         failures: How many of its attempts have failed, while it is unfinished.
         reason: Why its deciding attempt ended, or null.
         start_error: Why it has failed to start, or null if it has not, or if that is unknown.
+        killed_at_ms: When a stop or a drain sends it SIGKILL, or null. Listings have null.
     """
 
     number: int
@@ -198,6 +200,7 @@ class InstanceRow(Struct, frozen=True):
     reason: EndReason | None = None
     start_error: StartError | None = None
     parameters: dict[str, Parameter] = field(default_factory=dict)
+    killed_at_ms: int | None = None
 
 
 _QUEUED_ROW: Final = JobRow(
@@ -538,7 +541,7 @@ def job_details(
         attempts = attempt_rows(registry, job, range(number, number + 1))
     details = replace(
         brief_details(state, job, now_ms),
-        instances=open_instances(registry, job, only),
+        instances=[_complete_row(state, row) for row in open_instances(registry, job, only)],
         failures=[_decided_row(registry, job, attempt) for attempt in failures],
         successes=[_decided_row(registry, job, attempt) for attempt in successes],
         attempts=list(attempts),
@@ -550,6 +553,16 @@ def job_details(
     if only is not None:
         return details
     return replace(details, omitted=_count_omitted(details))
+
+
+def _complete_row(state: LeaderState, row: InstanceRow) -> InstanceRow:
+    """Add what only the leader knows about a running instance."""
+    task = state.registry.tasks.get(TaskKey(JOBS, row.task_id))
+    if task is None or not row.agent_id:
+        return row
+    if (kill_ms := find_kill_time_ms(state, task)) is not None:
+        row = replace(row, killed_at_ms=state.to_wall(kill_ms))
+    return row
 
 
 def _count_omitted(details: JobDetails) -> dict[str, int]:

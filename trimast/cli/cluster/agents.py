@@ -112,7 +112,7 @@ def _format_usage(usage: MachineUsage) -> str:
     "--wait", "waits", is_flag=True, help="Wait until the agent has no tasks or checkpoints left."
 )
 @click.option(
-    "--deadline", help="Kill remaining tasks after this duration, such as 10m.  [default: never]"
+    "--deadline", help="End all tasks within this duration, such as 10m.  [default: never]"
 )
 @click.option(
     "--at", metavar="TIME", help="Begin at this local time: 18:00, 'Fri 18:00' or 2027-01-08T18:00."
@@ -121,8 +121,9 @@ def _format_usage(usage: MachineUsage) -> str:
 def drain(agent: str, deadline: str | None, at: str | None, waits: bool, target: Target) -> None:
     """Stop scheduling tasks on an agent, and migrate its services to other agents.
 
-    Other tasks run until they finish or the deadline passes. AGENT is an id, or a hostname if only
-    one agent runs on that host. A repeated drain replaces the deadline, or removes it.
+    Other tasks get their stop signal one grace period before the deadline, and SIGKILL at the
+    deadline. AGENT is an id, or a hostname if only one agent runs on that host. A repeated drain
+    replaces the deadline, or removes it.
 
     With --at, the agent first goes on with the jobs whose time limit ends before then, and the
     deadline counts from then. `trimast agent activate` cancels that.
@@ -139,6 +140,8 @@ def drain(agent: str, deadline: str | None, at: str | None, waits: bool, target:
         at_ms = _parse_at_ms(at)
         request["at_ms"] = at_ms
         outcome = f"drains at {_format_local_time(at_ms)}"
+    if deadline_ms is not None:
+        outcome += f", and its tasks end within {deadline}"
     with open_api(target, waits=waits) as api:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/drain", request)

@@ -483,6 +483,8 @@ def _describe_instance(job_name: str, instance: InstanceRow) -> str:
         line += f"  gpus {instance['gpus']}"
     if instance["item"]:
         line += f"  {printable(instance['item'])}"
+    if (killed_at_ms := instance.get("killed_at_ms")) is not None:
+        line += f"  ends within {format_elapsed(max(0, killed_at_ms - wall_ms()))}"
     return line
 
 

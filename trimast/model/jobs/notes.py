@@ -1,10 +1,12 @@
 """Finds parts of a valid job that probably do not do what its author expects."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from trimast.model.jobs.image_reference import is_local, is_tag
 from trimast.model.jobs.info import JobInfo
 from trimast.model.task import image_name_of
+from trimast.model.units import duration_text
 
 _NOTES_MAX: Final = 5
 
@@ -31,3 +33,13 @@ def list_notes(job: JobInfo) -> list[str]:
 def _has_local_image(job: JobInfo) -> bool:
     name = image_name_of(job.run.template)
     return is_tag(name) and is_local(name)
+
+
+def note_long_grace(job: JobInfo, limit_ms: int) -> Iterator[str]:
+    """Yield a note if the policy shortens a job's grace period."""
+    grace_ms = job.run.template.kill_grace_ms or 0
+    if grace_ms > limit_ms:
+        yield (
+            f"kill_grace: {duration_text(grace_ms)} is shortened to {duration_text(limit_ms)},"
+            " the cluster's `kill_grace_max_ms`"
+        )

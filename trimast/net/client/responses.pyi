@@ -463,6 +463,7 @@ class InstanceRow(TypedDict):
     reason: str | None
     start_error: str | None
     parameters: dict[str, str | int | float | bool]
+    killed_at_ms: NotRequired[int | None]
 
 # trimast.master.api.results.sandbox_routes.Isolation
 class Isolation(TypedDict):

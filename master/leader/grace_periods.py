@@ -1,0 +1,81 @@
+"""Bounds the grace periods of tasks by the policy, and by the drain of their agent."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Drain, TaskRecord
+from trimast.model.agent_link import DEFAULT_GRACE_MS, KillTask
+from trimast.model.task import TaskInfo
+
+
+def limit_grace(state: LeaderState, task: TaskInfo) -> TaskInfo:
+    """Return a task within the policy, for the stops that its agent begins by itself."""
+    limit_ms = state.settings.kill_grace_max_ms
+    if task.kill_grace_ms is None or task.kill_grace_ms <= limit_ms:
+        return task
+    return replace(task, kill_grace_ms=limit_ms)
+
+
+def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+    """Kill the tasks on connected agents. The others are killed when their agent reconnects."""
+    effects: list[LeaderEffect] = []
+    for task in tasks:
+        link = state.agents.active_link(task.agent_id)
+        if link is not None:
+            effects.append(SendOrder(link.link_id, order_kill(state, task)))
+    return effects
+
+
+def order_kill(state: LeaderState, task: TaskRecord) -> KillTask:
+    """Return the order to kill a task now. If it is repeated, the agent obeys the earliest end."""
+    grace_ms = find_grace_ms(state, task)
+    deadline_ms = _find_deadline_ms(state, task)
+    if deadline_ms is not None:
+        grace_ms = min(grace_ms, max(0, deadline_ms - state.clock_ms(state.now_ms)))
+    is_own = task.kill is None or task.kill.grace_ms is None
+    drain = _find_drain(state, task)
+    # An agent's default may be longer than the leader assumes, so a drain always names a period.
+    is_bounded = deadline_ms is not None or (drain is not None and drain.grace_max_ms is not None)
+    if is_own and not is_bounded and grace_ms == _find_requested_ms(task):
+        return KillTask(task.framework_id, task.info.task_id, None)
+    return KillTask(task.framework_id, task.info.task_id, grace_ms)
+
+
+def find_grace_ms(state: LeaderState, task: TaskRecord) -> int:
+    """Return the grace period that a task gets unless a deadline is nearer."""
+    grace_ms = min(_find_requested_ms(task), state.settings.kill_grace_max_ms)
+    drain = _find_drain(state, task)
+    if drain is not None and drain.grace_max_ms is not None:
+        return min(grace_ms, drain.grace_max_ms)
+    return grace_ms
+
+
+def find_kill_time_ms(state: LeaderState, task: TaskRecord) -> int | None:
+    """Return the cluster time at which a stop or a drain sends SIGKILL, or None if none does."""
+    times_ms = [_find_deadline_ms(state, task)]
+    if task.kill is not None and task.kill.at_ms:
+        times_ms.append(task.kill.at_ms + find_grace_ms(state, task))
+    return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
+
+
+def _find_requested_ms(task: TaskRecord) -> int:
+    if task.kill is not None and task.kill.grace_ms is not None:
+        return task.kill.grace_ms
+    if task.info.kill_grace_ms is not None:
+        return task.info.kill_grace_ms
+    return DEFAULT_GRACE_MS  # The leader does not know the agent's setting.
+
+
+def _find_drain(state: LeaderState, task: TaskRecord) -> Drain | None:
+    agent = state.registry.agents.get(task.agent_id)
+    return None if agent is None else agent.drain
+
+
+def _find_deadline_ms(state: LeaderState, task: TaskRecord) -> int | None:
+    drain = _find_drain(state, task)
+    if drain is None or not drain.ends_by_deadline:
+        return None
+    return drain.deadline_ms
