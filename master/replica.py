@@ -99,7 +99,7 @@ async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica
     registry_log.all_changed = on_all_changed
     throttle = Throttle()
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
-    settings = LeaderSettings(token_key=access.registry_key)
+    settings = LeaderSettings(token_key=access.registry_key, is_local=config.local_dir is not None)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     policy.follow(leadership.obey)
     access.agent_refused = lambda agent_id: leadership.submit(AgentKeyRefused(agent_id))

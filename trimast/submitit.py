@@ -25,7 +25,11 @@ import psutil
 from trimast import jobs
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_suffix
-from trimast.jobs.engines.shared_directory import describe_shared_directories, in_shared_directory
+from trimast.jobs.engines.shared_directory import (
+    describe_shared_directories,
+    in_shared_directory,
+    with_one_writer,
+)
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.failure_causes import FailureCause
@@ -289,6 +293,7 @@ def _prepare_job(given: dict[str, Any], fields: dict[str, Any], folder: Path) ->
         if notice := describe_shared_directories("submitit", [Path(directory), logs]):
             warn_once(notice)
         job["command"] = in_shared_directory(job.pop("cwd"), command)
+        job = with_one_writer(job)
     return job
 
 

@@ -29,6 +29,7 @@ from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.runtime.gpu_drivers import prepare_gpus
 from trimast.agent.runtime.gpu_monitor import GpuWatch
 from trimast.agent.runtime.launcher_link import LauncherUnusable, check_running_launcher
+from trimast.agent.runtime.lease_renewal import keep_renewing
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
@@ -264,6 +265,9 @@ class RunningAgent:
             self._performer.perform(effect)
         self._execution.containerizer.end_unknown()
         self._background_tasks.start(self._execution.containerizer.upgrade.run())
+        self._background_tasks.start(
+            keep_renewing(self._state, self._execution.containerizer, self._link.renew_lease)
+        )
         self._background_tasks.start(self._health_check.keep_checking())
         self._background_tasks.start(self._storage.disk_space.run_checks())
         self._background_tasks.start(self._stall_monitor.run())

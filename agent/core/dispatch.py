@@ -73,6 +73,7 @@ from trimast.agent.core.state import (
 from trimast.agent.core.tasks.checks import (
     on_probe_completed,
     on_probe_due,
+    on_process_frozen,
     on_set_time_limit,
     on_time_up,
 )
@@ -189,6 +190,8 @@ class Agent(Struct):
                 return on_exit_observed(state, event, stamps)
             case ev.ProcessPaused():
                 return on_process_paused(state, event, stamps)
+            case ev.ProcessFrozen():
+                return on_process_frozen(state, event)
             case ExecutorSubscribed():
                 return on_executor_subscribed(state, event, stamps, now_ms)
             case ExecutorUnsubscribed():

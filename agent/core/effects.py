@@ -87,6 +87,7 @@ class StartProcess(Value):
     options: ProcessOptions = DEFAULT_OPTIONS
     volume_directories: tuple[str, ...] = ()
     checkpoint: CheckpointPlan | None = None
+    needs_lease: bool = False
 
 
 class FindProcess(Value):

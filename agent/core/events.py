@@ -140,6 +140,19 @@ class ProcessPaused(Value):
     paused: bool
 
 
+class ProcessFrozen(Value):
+    """The lease of a task has expired, or with `is_frozen` False it has been renewed since.
+
+    Attributes:
+        frozen_ms: The duration of all freezes that are over.
+    """
+
+    key: TaskKey
+    fence: int
+    is_frozen: bool
+    frozen_ms: int
+
+
 class StartPostponed(Value):
     """The instance of a job waits out a transient error. `reason` is shown to its user."""
 
@@ -405,6 +418,7 @@ AgentEvent = (
     | ImageIdentified
     | ExitObserved
     | ProcessPaused
+    | ProcessFrozen
     | StartPostponed
     | StartFailed
     | ProcessExited

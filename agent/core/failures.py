@@ -35,6 +35,7 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
             | ev.ImageIdentified()
             | ev.ExitObserved()
             | ev.ProcessPaused()
+            | ev.ProcessFrozen()
             | ev.ProcessExited()
             | ev.UploadDelayed()
             | ev.UploadEnded()

@@ -17,7 +17,7 @@ from trimast.agent.launcher.journal_format import (
 )
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.launcher.launch import Launch
-from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Shortage, Totals
+from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Lease, Shortage, Totals
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
@@ -43,6 +43,7 @@ class LaunchStarted(Value, tag=True):
     has_new_cgroup: bool = False
     survives_oom: bool = False
     shortage: Shortage | None = None
+    lease: Lease | None = None
 
 
 class LaunchSignalled(Value, tag=True):
@@ -88,6 +89,7 @@ def started_record(launch: Launch) -> Record:
         has_new_cgroup=launch.has_new_cgroup,
         survives_oom=launch.survives_oom,
         shortage=launch.shortage,
+        lease=launch.lease,
     )
 
 
@@ -238,6 +240,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
                 has_new_cgroup=record.has_new_cgroup,
                 survives_oom=record.survives_oom,
                 shortage=record.shortage,
+                lease=record.lease,
             )
         case LaunchSignalled():
             if record.launch in launches:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from trimast.agent.launcher.messages import (
     NO_TOTALS,
     LaunchPhase,
+    Lease,
     Shortage,
     StartTask,
     TaskReport,
@@ -90,6 +91,7 @@ class Launch(Struct):
         order: The order that started it, or None if an earlier launcher did. It is not recorded,
             because its environment may contain secrets.
         shortage: Set if its writes may have failed because the disk was full.
+        lease: Set if it may run only for a limited time.
     """
 
     name: LaunchId
@@ -117,6 +119,7 @@ class Launch(Struct):
     order: StartTask | None = None
     start_error: StartError | None = None
     shortage: Shortage | None = None
+    lease: Lease | None = None
     decode_failure: Callable[[bytes], StartFailure] = StartFailure.decode
 
     def __repr__(self) -> str:
@@ -151,6 +154,7 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str, *, errors: int) ->
         errors=errors,
         handle=pidfd_open(pid),
         order=order,
+        lease=order.lease,
     )
 
 
@@ -176,6 +180,7 @@ def report_of(launch: Launch) -> TaskReport:
         totals=launch.totals,
         errno=launch.errno,
         start_error=launch.start_error,
+        lease=launch.lease,
     )
 
 

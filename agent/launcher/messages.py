@@ -120,6 +120,23 @@ class Shortage(Value):
     until_s: float = 0.0
 
 
+class Lease(Value):
+    """The permission of a task to run; see `leases.py`. Times are seconds of CLOCK_BOOTTIME.
+
+    Attributes:
+        pid_file: A file with the pid of the task's container, if that is in no cgroup; or "".
+        frozen_since_s: When the task was frozen, or None if it is not.
+        frozen_s: The duration of its earlier freezes.
+        was_paused: Whether it stays paused after the freeze, because an order has paused it.
+    """
+
+    until_s: float = 0.0
+    pid_file: str = ""
+    frozen_since_s: float | None = None
+    frozen_s: float = 0.0
+    was_paused: bool = False
+
+
 # Orders, from the agent.
 
 
@@ -156,6 +173,7 @@ class StartTask(Value, tag=True):
         read_only: Directories of the agent to mount read-only if possible.
         mounts_sandbox: True to mount `directory` on `FIXED_SANDBOX`; see `Greeting`.
         umask: None for the launcher's.
+        lease: Set for a task that starts and runs only as `RenewLease` allows.
     """
 
     launch: LaunchId
@@ -184,6 +202,7 @@ class StartTask(Value, tag=True):
     read_only: tuple[str, ...] = ()
     mounts_sandbox: bool = False
     umask: int | None = None
+    lease: Lease | None = None
 
     @property
     def survives_oom(self) -> bool:
@@ -228,6 +247,13 @@ class SignalTask(Value, tag=True):
 class PauseTask(Value, tag=True):
     launch: LaunchId
     paused: bool
+
+
+class RenewLease(Value, tag=True):
+    """Let these launches, started or not, run until a time of CLOCK_BOOTTIME; see `Greeting`."""
+
+    until_s: float
+    launches: tuple[LaunchId, ...]
 
 
 class ResizeTask(Value, tag=True):
@@ -292,6 +318,7 @@ Order = (
     | WatchTask
     | SignalTask
     | PauseTask
+    | RenewLease
     | ResizeTask
     | StartExec
     | SignalExec
@@ -341,6 +368,7 @@ class Greeting(Value, tag=True):
         can_mount_sandbox: True if the launcher obeys `StartTask.mounts_sandbox`. Read it through
             `agent/migrations.py`.
         build: The build of the agent that has started the launcher, or "" if that is unknown.
+        holds_leases: True if the launcher knows `RenewLease`.
     """
 
     version: int
@@ -353,6 +381,7 @@ class Greeting(Value, tag=True):
     shortages: tuple[ShortageReport, ...] | None = None
     can_mount_sandbox: bool = False
     build: str = ""
+    holds_leases: bool = False
 
 
 class TaskReport(Value, tag=True):
@@ -372,6 +401,7 @@ class TaskReport(Value, tag=True):
     totals: Totals = NO_TOTALS
     errno: int | None = None
     start_error: StartError | None = None
+    lease: Lease | None = None
 
 
 class ExecReport(Value, tag=True):

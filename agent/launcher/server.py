@@ -17,6 +17,7 @@ from trimast.agent.launcher.exec import ExecProcess, ExecProcesses
 from trimast.agent.launcher.fork import BATCH_MAX
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.launch import RECORDS_DAMAGED, Launch, report_of
+from trimast.agent.launcher.leases import Leases
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import BadMessage, LaunchPhase, Order, Report, TaskReport
 from trimast.agent.launcher.prefetch import PrefetchQueues, has_succeeded
@@ -62,6 +63,7 @@ class Launcher:
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
         self._disk = DiskMonitor(journal, self._send)
+        self._leases = Leases(journal, self._supervisor)
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
         self._prefetched = PrefetchQueues()
@@ -78,6 +80,7 @@ class Launcher:
             ready = self._selector.select(self._wait_s())
             # Tasks that start in this iteration have not been seen to outlive their delay.
             seen_s = time.monotonic()
+            self._leases.check()
             for key, mask in ready:
                 if key.fileobj is self._listener:
                     self._accept()
@@ -120,12 +123,12 @@ class Launcher:
             checks_s.append(self._disk.due_s)
         now_s = time.monotonic()
         waits_s = [max(0.0, check_s - now_s) for check_s in checks_s if check_s is not None]
-        if (wait_s := self._wait_without_checks_s()) is not None:
-            waits_s.append(wait_s)
+        others_s = (self._leases.wait_s, self._wait_without_checks_s())
+        waits_s += [wait_s for wait_s in others_s if wait_s is not None]
         return min(waits_s, default=None)
 
     def _wait_without_checks_s(self) -> float | None:
-        if self._to_start:
+        if any(map(self._leases.can_start, self._to_start)):
             return 0.0
         if self._supervisor.has_exiting or self._cgroups.has_pending_removals:
             return RETRY_S
@@ -212,9 +215,11 @@ class Launcher:
             case msg.WatchTask():
                 self._report_state(order)
             case msg.SignalTask():
-                self._supervisor.signal(order)
+                self._leases.signal(order)
             case msg.PauseTask():
-                self._supervisor.pause(order.launch, order.paused)
+                self._leases.pause(order)
+            case msg.RenewLease():
+                self._leases.renew(order)
             case msg.ResizeTask():
                 self._supervisor.resize(order.launch, order.bounds)
             case msg.StartExec():
@@ -259,6 +264,7 @@ class Launcher:
                 shortages=self._disk.subscribe(hello),
                 can_mount_sandbox=self._supervisor.can_mount_sandbox,
                 build=self._build,
+                holds_leases=True,
             )
         )
 
@@ -303,13 +309,18 @@ class Launcher:
     def _start_successors(self, ended: list[Launch]) -> None:
         """Record these exits, and start the tasks that were waiting for them."""
         due, revoked = self._prefetched.take_next(ended)
+        starting: list[msg.StartTask] = []
         for order in due:
+            if not self._leases.can_start(order):
+                self._to_start.append(order)
+                continue
             assert order.predecessor is not None
             self._outbox.record_successor(order.predecessor, order.launch)
+            starting.append(self._leases.grant(order))
         # Record first: a reused cgroup must not have two live launches in the journal.
         self._supervisor.record_exits()
-        if due:
-            self._supervisor.start_all(due)
+        if starting:
+            self._supervisor.start_all(starting)
         self._revoke(revoked)
 
     def _revoke(self, launches: list[LaunchId]) -> None:
@@ -318,13 +329,16 @@ class Launcher:
             self._send(report_of(Launch(name, msg.LaunchPhase.REVOKED)))
 
     def _start_batch(self) -> None:
-        # An order may be duplicated within this batch or from the previous one.
-        orders = {
-            order.launch: order
-            for order in self._to_start[:BATCH_MAX]
-            if order.launch not in self._supervisor.launches
-        }
-        del self._to_start[:BATCH_MAX]
+        orders: dict[LaunchId, msg.StartTask] = {}
+        waiting: list[msg.StartTask] = []
+        for order in self._to_start:
+            if order.launch in orders or order.launch in self._supervisor.launches:
+                continue  # It is a duplicate.
+            if len(orders) < BATCH_MAX and self._leases.can_start(order):
+                orders[order.launch] = self._leases.grant(order)
+            else:
+                waiting.append(order)
+        self._to_start = waiting
         for name in orders:
             if name.key.framework_id == JOBS:
                 self._outbox.record_start(name)

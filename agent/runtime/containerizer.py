@@ -13,6 +13,7 @@ ContainerEvent = (
     | ev.DiskWasFull
     | ev.ExitObserved
     | ev.ProcessPaused
+    | ev.ProcessFrozen
     | ev.StartPostponed
     | ev.StartFailed
     | ev.ProcessExited

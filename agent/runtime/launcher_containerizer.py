@@ -6,7 +6,7 @@ Where there are no cgroups, tasks have only process groups, and no limits.
 import asyncio
 import math
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import structlog
@@ -16,6 +16,7 @@ from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import (
     DiskWasFull,
+    ProcessFrozen,
     ProcessPaused,
     ProcessStarted,
     StartFailed,
@@ -69,6 +70,7 @@ class HeldTask(Struct):
         is_reported: The core knows that the task is running.
         has_ended: The core knows that the task has terminated, but has not recorded that yet.
         is_marked: The launcher has reported that an agent has begun to stop the task.
+        freeze: What the core knows about the task's freezes.
     """
 
     order: StartTask | WatchTask
@@ -78,6 +80,7 @@ class HeldTask(Struct):
     is_paused: bool = False
     has_ended: bool = False
     is_marked: bool = False
+    freeze: tuple[bool, int] = (False, 0)
 
 
 log = structlog.get_logger()
@@ -102,6 +105,7 @@ class LauncherContainerizer:
         preparer_pool: The threads that create sandboxes.
         exec_processes: Runs commands in tasks.
         terminals: The terminals of tasks that have one.
+        wants_lease: Set when the launcher may lack the lease of a task.
     """
 
     def __init__(
@@ -186,6 +190,7 @@ class LauncherContainerizer:
             checkpoints=checkpoints,
         )
         self._is_closed = False
+        self.wants_lease = asyncio.Event()
         self._usage = UsageQuery()
         self.link = LauncherLink(
             directory,
@@ -250,6 +255,8 @@ class LauncherContainerizer:
         self._prefetch_queue.begin(LaunchId(order.key, order.fence))
         if has_secrets(order):
             self._secrets.expect(LaunchId(order.key, order.fence))
+        if order.needs_lease:
+            self.wants_lease.set()
         self.preparer_pool.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
@@ -308,6 +315,11 @@ class LauncherContainerizer:
             self._containers.pause(run, paused=paused)
         else:
             self.link.send(msg.PauseTask(run, paused))
+
+    def renew_lease(self, until_s: float, launches: Iterable[LaunchId]) -> None:
+        """Let tasks run until a time of CLOCK_BOOTTIME."""
+        if self.link.holds_leases:
+            self.link.send(msg.RenewLease(until_s, tuple(launches)))
 
     def resize(self, order: ResizeProcess) -> None:
         run = LaunchId(order.key, order.fence)
@@ -455,6 +467,7 @@ class LauncherContainerizer:
 
     def _on_open(self, is_reconnect: bool) -> None:
         """Resend all orders to a new launcher, which starts nothing twice; see `StartTask`."""
+        self.wants_lease.set()
         if not is_reconnect:
             return  # The core is about to call `find` for each task.
         self.exec_processes.on_launcher_lost()
@@ -497,6 +510,8 @@ class LauncherContainerizer:
             return
         held.is_marked = bool(report.mark)
         is_running = report.phase is msg.LaunchPhase.RUNNING
+        if is_running and report.lease is not None:
+            self._submit_freeze(run, held, report.lease)
         if not held.is_reported and (is_running or report.phase is msg.LaunchPhase.ENDED):
             held.is_reported = True
             if is_running:
@@ -511,6 +526,12 @@ class LauncherContainerizer:
             has_succeeded = report.exit_code == 0 and held.last_signal is None
             self._prefetch_queue.on_exit(run, has_succeeded=has_succeeded)
             self._submit_end(run, held, report)
+
+    def _submit_freeze(self, run: LaunchId, held: HeldTask, lease: msg.Lease) -> None:
+        freeze = (lease.frozen_since_s is not None, round(lease.frozen_s * 1000))
+        if freeze != held.freeze:
+            held.freeze = freeze
+            self._on_event(ProcessFrozen(*run, *freeze))
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
         end = termination_event(run, report, held.order.directory, self._secrets)

@@ -70,6 +70,7 @@ class LauncherLink:
         can_close_devices: Whether the launcher can deny tasks access to devices.
         can_mount: Whether the launcher can make directories read-only for a task.
         can_mount_sandbox: Whether the launcher can show a task its sandbox at a fixed path.
+        holds_leases: Whether the launcher can freeze tasks whose lease has expired.
         is_outdated: Whether the launcher is of another build than this agent.
     """
 
@@ -87,6 +88,7 @@ class LauncherLink:
         self.can_close_devices = False
         self.can_mount = False
         self.can_mount_sandbox = False
+        self.holds_leases = False
         self.is_outdated = False
         self._is_replacing = False
         self._hello = msg.Hello()
@@ -251,6 +253,7 @@ class LauncherLink:
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
         self.can_mount_sandbox = can_mount_sandbox(greeting)
+        self.holds_leases = greeting.holds_leases
         self.is_outdated = greeting.build != build_version()
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)

@@ -19,7 +19,7 @@ from trimast.agent.core.users import CLIENT
 from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds
-from trimast.agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
+from trimast.agent.launcher.messages import Lease, Restrictions, StartTask, Streams, WatchTask
 from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.agent.launcher.wire import MESSAGE_BYTES_MAX
 from trimast.agent.runtime.accounts import choose_name, format_passwd_entry, write_passwd
@@ -273,6 +273,7 @@ class LaunchPreparer:
             cwd=mount_point,
             mounts_sandbox=mounts_sandbox,
             umask=None if has_image(order.task) else umask,
+            lease=Lease() if order.needs_lease else None,
         )
         if self._has_cgroups():
             start = replace(start, cgroup=cgroup_name(launch), bounds=bounds)

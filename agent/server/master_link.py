@@ -32,7 +32,7 @@ from trimast.model.agent_link import (
     Welcome,
 )
 from trimast.model.backoff import exponential_delay_ms
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId, JobName, LaunchId
 from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.results import InputRead
 from trimast.net.client.leader_search import QUERY_TIMEOUT_S
@@ -56,6 +56,8 @@ FIRST_HEARTBEAT_S: Final = 5.0
 """How long a leader may take to welcome the agent before the agent tests the connection."""
 GOODBYE_TIMEOUT_S: Final = 1.0
 REQUEST_TIMEOUT_S: Final = 2.0
+LEASE_TIMEOUT_S: Final = 15.0
+"""A leader that is merely slow must not freeze tasks."""
 SEARCH_AFTER_MS: Final = 500
 SEARCH_AFTER_PER_AGENT_MS: Final = 5
 SEARCH_AFTER_MAX_MS: Final = 20_000
@@ -210,6 +212,21 @@ class MasterLink:
         if reply is not None and len(reply.needs) == len(ids):
             return list(reply.needs)
         return None
+
+    async def renew_lease(
+        self, agent_id: AgentId, launches: Sequence[LaunchId]
+    ) -> tuple[int, Sequence[bool]] | None:
+        """Return the duration of the lease and whether each launch gets it; None without one."""
+        if self._invitation is None or not self._is_welcomed:
+            return None
+        request = agent_link_pb2.RenewLeaseRequest(agent_id=agent_id)
+        for launch in launches:
+            request.launches.add(task_id=launch.key.task_id, fence=launch.fence)
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+        reply = await _await_reply(stub.RenewLease(request, timeout=LEASE_TIMEOUT_S))
+        if reply is None or len(reply.counts) != len(launches):
+            return None
+        return reply.lease_ms, reply.counts
 
     async def authorize_input(self, read: InputRead) -> str | None:
         """Return the owner of a job if the leader allows this read, and otherwise None.

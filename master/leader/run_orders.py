@@ -8,6 +8,7 @@ from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpo
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.results.inputs import with_first_holders
 from trimast.master.leader.grace_periods import limit_grace
+from trimast.master.leader.jobs.leases import holds_lease
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.secrets import find_secret, validate_use
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
@@ -128,6 +129,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
+        needs_lease=holds_lease(state, job, task.agent_id),
     )
 
 

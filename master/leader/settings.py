@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.model.backoff import exponential_delay_ms
+from trimast.model.jobs.leases import LEASE_MS
 from trimast.model.policy import ClusterPolicy
 
 PONG_TIMEOUT_MS: Final = 4_000
@@ -28,11 +29,14 @@ class LeaderSettings(ClusterPolicy):
             unacknowledged status update is resent.
         token_key: Returns the key from which the join tokens of pools are derived, or b"" for no
             tokens. The result changes only with the registry.
+        is_local: Whether the cluster is on one machine, as that of `trimast up` is.
     """
 
     offer_interval_ms: int = 20
     report_retry_first_ms: int = 10_000
     report_retry_max_ms: int = 600_000
+    lease_ms: int = LEASE_MS
+    is_local: bool = False
     token_key: Callable[[], bytes] = field(default=bytes, repr=False)
 
     def pong_timeout_ms(self, agents: int) -> int:

@@ -17,6 +17,7 @@ from trimast.master.leader.holders.memory import ResultCopies
 from trimast.master.leader.link_traffic import LinkTraffic
 from trimast.master.leader.liveness.backlog import OutageBacklog
 from trimast.master.leader.liveness.brake import Brake
+from trimast.master.leader.liveness.lease_ends import LeaseEnds
 from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
@@ -113,6 +114,7 @@ class LeaderState:
     ledger: OfferLedger = field(default_factory=OfferLedger)
     agents: AgentTracker = field(init=False)
     brake: Brake = field(init=False)
+    lease_ends: LeaseEnds = field(default_factory=LeaseEnds)
     traffic: LinkTraffic = field(default_factory=LinkTraffic)
     outage_backlog: OutageBacklog = field(default_factory=OutageBacklog)
     frameworks: FrameworkPresence = field(default_factory=FrameworkPresence)

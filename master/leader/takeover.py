@@ -88,6 +88,7 @@ def take_over(
     # An agent that has returned while there was no leader gets time to register.
     registered_by_ms = now_ms + settings.agent_reregister_timeout_ms + settings.tick_ms // 2
     state.schedule_by(PeriodicTask.FORGET_DEAD_AGENTS, registered_by_ms, now_ms)
+    state.lease_ends.takeover_ms = now_ms
     _resume_shares(state)
     _resume_accounts(state)
     resume_absences(state, waiting_agents, now_ms)

@@ -275,7 +275,7 @@ class Leadership:
     def obey(self, policy: ClusterPolicy) -> None:
         """Pass a changed policy to the leader, and to all later ones."""
         before = self.settings
-        self.settings = LeaderSettings(**asdict(policy), token_key=before.token_key)
+        self.settings = replace(before, **asdict(policy))
         if self.leader is None:
             return
         state = self.leader.state

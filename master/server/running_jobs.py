@@ -1,12 +1,14 @@
-"""The gRPC service that tells agents which results and checkpoints are needed, and by whom."""
+"""The gRPC service that tells agents which results, checkpoints and attempts are needed."""
 
 from typing import Any, Final
 
 import grpc.aio
 from msgspec.structs import replace
 
+from trimast.auth.principal import current_principal
 from trimast.link.orders import CHECKPOINT_ID
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
+from trimast.master.leader.jobs.leases import can_renew, still_counts
 from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
@@ -14,7 +16,7 @@ from trimast.master.registry.results.needs import keeps_results_of
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.results import InputRead
 from trimast.model.releases import Rule
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -78,6 +80,36 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         ids = map(CHECKPOINT_ID.read, request.ids)
         needs = [find_need(leader.state, agent_id, checkpoint_id) for checkpoint_id in ids]
         return pb.FindCheckpointsReply(needs=needs)
+
+    async def RenewLease(  # noqa: N802 - gRPC's name
+        self, request: pb.RenewLeaseRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.RenewLeaseReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        if len(request.launches) > LAUNCHES_MAX:
+            message = f"launches: at most {LAUNCHES_MAX} are allowed"
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, message)
+        # Its successor counts from its own takeover, which must be later than this request.
+        is_confirmed = await self._leader_check.is_confirmed()
+        if not is_confirmed or self._leader_check.leadership.leader is not leader:
+            await self._leader_check.redirect(context)
+        state = leader.state
+        if not can_renew(state, agent_id):
+            await abort(context, grpc.StatusCode.UNAVAILABLE, f"{agent_id} has an outage")
+        counts = [
+            still_counts(state, agent_id, TaskId(launch.task_id), launch.fence)
+            for launch in request.launches
+        ]
+        return pb.RenewLeaseReply(counts=counts, lease_ms=state.settings.lease_ms)
+
+
+async def _require_own_id(agent_id: str, context: grpc.aio.ServicerContext[Any, Any]) -> AgentId:
+    """Return the agent that a request names, unless the caller's certificate is another's."""
+    principal = current_principal()
+    if principal.kind is IdentityKind.AGENT and principal.name != agent_id:
+        message = f"agent_id: the certificate is that of {principal.name}"
+        await abort(context, grpc.StatusCode.PERMISSION_DENIED, message)
+    return AgentId(agent_id)
 
 
 def _find_copied(state: LeaderState, read: InputRead) -> JobRecord | None:

@@ -104,6 +104,7 @@ class RunTask(Value):
         inputs: The results of the jobs in `input_from`.
         checkpoint: Set for a task of a job with `checkpoint`.
         gpu_slot: The slot of the task's share of a GPU, or 0; see `gpu_shares.py`.
+        needs_lease: The task may run only while the leader renews its lease.
     """
 
     framework_id: FrameworkId
@@ -123,6 +124,7 @@ class RunTask(Value):
     options: ProcessOptions = DEFAULT_OPTIONS
     checkpoint: CheckpointPlan | None = None
     gpu_slot: int = 0
+    needs_lease: bool = False
 
     @property
     def key(self) -> TaskKey:
@@ -345,6 +347,7 @@ class Hello(Value):
         health_error: See `Health`.
         shares_account: Whether it takes only the work of administrators and of `served_users`.
         copies_results: Whether it knows `CopyResults`, and the other holders of an input.
+        holds_leases: Whether it obeys `RunTask.needs_lease`.
     """
 
     link_id: LinkId
@@ -367,6 +370,7 @@ class Hello(Value):
     shares_account: bool = False
     served_users: tuple[str, ...] = ()
     copies_results: bool = False
+    holds_leases: bool = False
 
 
 class StopAnnounced(Value):

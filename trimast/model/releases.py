@@ -67,12 +67,14 @@ class Rule:
     END_TASKS_BY_DEADLINE: Final = _RELEASE_2_1
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
+    LEASES: Final = _RELEASE_2_1
     LIMIT_GRACE_PERIODS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
     REQUEUE_SCRIPTS: Final = _RELEASE_2_1
 
 
 CAPABILITIES: Final = {
+    "holds_leases": _RELEASE_2_1,
     "keeps_checkpoints": _RELEASE_1_2,
     "merges_checkpoints": _RELEASE_2_0,
     "sets_time_limits": _RELEASE_2_0,

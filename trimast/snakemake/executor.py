@@ -12,7 +12,7 @@ from typing import Any, Final
 from trimast import jobs
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_suffix
-from trimast.jobs.engines.shared_directory import describe_shared_directories
+from trimast.jobs.engines.shared_directory import describe_shared_directories, with_one_writer
 from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.fetched import with_only_logs
 from trimast.jobs.watchdog import Watchdog
@@ -177,7 +177,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             if not self.wait:  # Snakemake is stopping.
                 return
             try:
-                described.append({"name": step.external_jobid, **self._add_environment(step.aux)})
+                fields = with_one_writer(self._add_environment(step.aux))
+                described.append({"name": step.external_jobid, **fields})
                 ready.append(step)
             except jobs.NoLeader, jobs.OutcomeUnknown:
                 raise

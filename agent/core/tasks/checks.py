@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from trimast.agent.core.effects import AgentEffect, RunProbe, WriteTimeLimit
-from trimast.agent.core.events import ProbeCompleted
+from trimast.agent.core.events import ProbeCompleted, ProcessFrozen
 from trimast.agent.core.records import TaskAccepted
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.kill import grace_of, kill_task
@@ -54,12 +54,26 @@ def apply_time_limit(state: AgentState, task: Task) -> list[AgentEffect]:
     watch = task.metadata.watch
     if watch is None or watch.max_completion_ms is None or task.watched_since_ms is None:
         return []
-    due_ms = task.watched_since_ms + watch.max_completion_ms
-    state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
+    timer = Timer(TimerKind.COMPLETION, task.key)
+    if task.is_frozen:
+        state.timers.cancel(timer)
+        return []
+    limit_ms = watch.max_completion_ms + task.frozen_ms
+    state.timers.set(timer, task.watched_since_ms + limit_ms)
     if SLURM_SIGNAL not in dict(watch.environment):
         return []
     assert state.agent_id is not None
-    return [WriteTimeLimit(state.agent_id, task.key, task.fence, watch.max_completion_ms)]
+    return [WriteTimeLimit(state.agent_id, task.key, task.fence, limit_ms)]
+
+
+def on_process_frozen(state: AgentState, event: ProcessFrozen) -> list[AgentEffect]:
+    """Stop or continue the clock of a task's time limit."""
+    task = state.tasks.get(event.key)
+    if task is None or task.fence != event.fence:
+        return []
+    task.is_frozen = event.is_frozen
+    task.frozen_ms = event.frozen_ms
+    return apply_time_limit(state, task) if task.kill is None else []
 
 
 def on_set_time_limit(state: AgentState, order: SetTimeLimit) -> list[AgentEffect]:
@@ -98,7 +112,7 @@ def is_time_up(task: Task, now_ms: int) -> bool:
     watch = task.metadata.watch
     if watch is None or watch.max_completion_ms is None:
         return False
-    return task.start_ticks * TICK_MS + watch.max_completion_ms <= now_ms
+    return task.start_ticks * TICK_MS + watch.max_completion_ms + task.frozen_ms <= now_ms
 
 
 def on_probe_due(

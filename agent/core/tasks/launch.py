@@ -191,6 +191,7 @@ def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.A
         secrets=task.secrets,
         options=task.options,
         checkpoint=task.metadata.checkpoint,
+        needs_lease=task.metadata.needs_lease,
     )
     # A task starts only once, so the core need not keep its inputs and secrets.
     task.inputs = ()
@@ -312,6 +313,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         has_own_network=network_of(info) is not Network.HOST,
         gpus=gpus,
         gpu_slot=run.gpu_slot,
+        needs_lease=run.needs_lease,
         results=run.results,
         checkpoint=run.checkpoint,
         kill_signal=int(Signals[options.kill_signal]),

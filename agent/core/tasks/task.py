@@ -207,6 +207,7 @@ class TaskMetadata(Value):
         volume_ids: Its named volumes, which no other task gets while it is live.
         mapped_ports: Pairs of a TCP port of the agent and the port on the bridge that it leads to.
         gpu_slot: The slot of its share of a GPU, or 0. Live tasks of one slot have the same GPU.
+        needs_lease: See `RunTask`.
     """
 
     boot_id: str = ""
@@ -232,6 +233,7 @@ class TaskMetadata(Value):
     mapped_ports: tuple[tuple[int, int], ...] = ()
     checkpoint: CheckpointPlan | None = None
     gpu_slot: int = 0
+    needs_lease: bool = False
 
 
 NO_METADATA: Final = TaskMetadata()
@@ -279,6 +281,7 @@ class Task:
         wants_links, has_volumes: Whether links to its volumes in its executor's sandbox were
             requested, and whether they exist.
         watched_since_ms: When its time limit began to count, or None unless its process runs.
+        is_frozen, frozen_ms: See `ProcessFrozen`. The launcher repeats them after a restart.
         healthy, check: The latest results of its checks.
         acknowledged: Acknowledged statuses that its executor may still resend.
         pid, start_ticks, boot_id: Identify its main process; pid is 0 while there is none.
@@ -309,6 +312,8 @@ class Task:
     image_digest: str = ""
     kill: Kill | None = None
     is_paused: bool = False
+    is_frozen: bool = False
+    frozen_ms: int = 0
     over_disk: OverDisk | None = None
     full_disk: FullDisk | None = None
     wants_links: bool = False

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, Bounds
-from trimast.agent.launcher.messages import UNRESTRICTED, StartTask
+from trimast.agent.launcher.messages import UNRESTRICTED, Lease, StartTask
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, environment
 from trimast.agent.runtime.podman.command import (
@@ -150,4 +150,6 @@ class PodmanOrders:
             # The limits apply to the container. podman itself needs more memory than many tasks.
             bounds=start.bounds and Bounds(bounds.cpu_shares, survives_oom=bounds.survives_oom),
         )
+        if start.lease is not None and not start.cgroup:
+            podman_start = replace(podman_start, lease=Lease(pid_file=layout.pid_file))
         return podman_start, spec

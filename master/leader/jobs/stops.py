@@ -7,6 +7,7 @@ from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.grace_periods import kill_tasks
+from trimast.master.leader.jobs.leases import holds_lease
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.liveness.brake import Purpose
 from trimast.master.leader.liveness.events import AgentForgotten
@@ -40,6 +41,8 @@ EXAMINED_MAX: Final = 500
 """The most unresponsive agents to examine in one tick, and to check in one iteration."""
 EXAMINED_TASKS_MAX: Final = 2_500
 """After this many of their tasks, the examination continues in another event loop iteration."""
+MOVED_PATIENCE_MS: Final = 10_000
+"""A user who moves an instance does not wait for its agent, except through a reconnection."""
 _NEVER_MS: Final = 1 << 40
 
 
@@ -139,15 +142,17 @@ def on_instances_stopped(
     update_jobs(state, (command.job,), now_ms)
     stop_if_cancelled(state, (command.job,), now_ms)
     keep_room_for_replacements(state, command.job, now_ms)
+    for task in event.outcome.tasks:
+        state.jobs.lost.check_at_ms.pop(task.agent_id, None)  # A move shortens the wait.
     return kill_tasks(state, event.outcome.tasks)
 
 
 def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Reschedule instances whose agents have been unresponsive for too long.
 
-    This does not wait until an agent is marked unreachable. Unlike most frameworks, a job tolerates
-    two concurrent attempts for a while. An overdue attempt usually just enters the queue, and the
-    start of its successor gives it up. So it goes on if its agent returns first.
+    This does not wait until an agent is marked unreachable. Unlike most frameworks, a job without a
+    lease tolerates two concurrent attempts for a while. An overdue attempt usually just enters the
+    queue, and the start of its successor gives it up. So it goes on if its agent returns first.
     """
     registry = state.registry
     lost = state.jobs.lost
@@ -181,13 +186,11 @@ def _release_overdue(state: LeaderState, now_ms: int) -> list[InstanceId]:
     examined_tasks = 0
     for _ in range(min(len(lost.to_check), EXAMINED_MAX)):
         agent_id = lost.to_check.popleft()
-        outage = state.agents.outages.get(agent_id)
-        if outage is None or not lost.is_check_due(agent_id, listening_ms):
+        if agent_id not in state.agents.outages or not lost.is_check_due(agent_id, listening_ms):
             continue
         if brake.holds_stalled(agent_id, listening_ms):
             continue
-        lost_for_ms = listening_ms - outage.lost_since_ms
-        overdue = list(_overdue(registry, lost, agent_id, lost_for_ms, listening_ms))
+        overdue = list(_overdue(state, agent_id, listening_ms))
         if overdue and not brake.may_give_up(agent_id, Purpose.REPLACE_INSTANCES, listening_ms):
             lost.to_check.clear()  # The rate limit is reached.
             break
@@ -285,25 +288,45 @@ def has_waited_enough(state: LeaderState, agent_id: AgentId) -> bool:
     return 0 < awaited <= len(state.jobs.lost.overdue_on.get(agent_id, ()))
 
 
-def _overdue(
-    registry: RegistryState, lost: LostAgents, agent_id: AgentId, lost_for_ms: int, now_ms: int
-) -> Iterator[InstanceId]:
+def _overdue(state: LeaderState, agent_id: AgentId, listening_ms: int) -> Iterator[InstanceId]:
     """Yield the instances to replace now, and record when to check the others."""
-    next_ms = now_ms + _NEVER_MS
-    for task in registry.tasks_of_agent(agent_id):
-        if task.framework_id != JOBS or not registry.is_awaited(task):
+    next_ms = listening_ms + _NEVER_MS
+    for task in state.registry.tasks_of_agent(agent_id):
+        due_ms = find_replacement_ms(state, task)
+        if due_ms is None:
             continue
-        patience_ms = registry.jobs.records[task.instance_id.job].info.policy.lost_after_ms
-        if patience_ms is None or registry.restore.protects(task):
-            continue
-        if can_await_successor(registry, task.instance_id):
-            patience_ms += _find_backoff_ms(registry, task, lost_for_ms)
-        if lost_for_ms >= patience_ms:
-            next_ms = now_ms  # Keep checking, since the stop may be held back or refused.
-            yield task.instance_id
-        else:
-            next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
-    lost.check_at_ms[agent_id] = next_ms
+        if due_ms <= listening_ms:
+            yield task.instance_id  # It is checked again, since the stop may be held or refused.
+        next_ms = min(next_ms, due_ms)
+    state.jobs.lost.check_at_ms[agent_id] = next_ms
+
+
+def find_replacement_ms(state: LeaderState, task: TaskRecord) -> int | None:
+    """Return the listening time at which a task on an agent with an outage is replaced, if ever."""
+    registry = state.registry
+    if task.framework_id != JOBS or not registry.is_awaited(task):
+        return None
+    job = registry.jobs.records[task.instance_id.job]
+    patience_ms = _find_patience_ms(registry, job, task)
+    if patience_ms is None or registry.restore.protects(task):
+        return None
+    since_ms = state.agents.outages[task.agent_id].lost_since_ms
+    if can_await_successor(registry, task.instance_id):
+        lost_for_ms = state.listening_ms(state.now_ms) - since_ms
+        patience_ms += _find_backoff_ms(registry, task, lost_for_ms)
+    if not holds_lease(state, job, task.agent_id):
+        return since_ms + patience_ms
+    lease_end_ms = state.lease_ends.find_end_ms(task.agent_id, state.settings.lease_ms)
+    return max(since_ms + patience_ms, state.listening_ms(lease_end_ms))
+
+
+def _find_patience_ms(registry: RegistryState, job: JobRecord, task: TaskRecord) -> int | None:
+    """Return how long the agent of an attempt may be absent, or None for any time."""
+    patience_ms = job.info.policy.lost_after_ms
+    instance = registry.jobs.instance(job.info.name, task.instance_id.number)
+    if instance is not None and instance.stopping is StopReason.MOVED:
+        return MOVED_PATIENCE_MS if patience_ms is None else min(patience_ms, MOVED_PATIENCE_MS)
+    return patience_ms
 
 
 def _find_backoff_ms(registry: RegistryState, task: TaskRecord, lost_for_ms: int) -> int:

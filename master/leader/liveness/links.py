@@ -25,7 +25,7 @@ class AgentLink(Struct):
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
         served_users: See `is_served`.
-        job_volumes, copies_results: See `Hello`.
+        job_volumes, copies_results, holds_leases: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -59,6 +59,7 @@ class AgentLink(Struct):
     drain: Drain | None = None
     machine: MachineReport = NO_MACHINE_REPORT
     copies_results: bool = False
+    holds_leases: bool = False
 
     @classmethod
     def from_hello(cls, hello: Hello, agent_id: AgentId, now_ms: int) -> Self:
@@ -81,4 +82,5 @@ class AgentLink(Struct):
             broken_gpus=hello.broken_gpus,
             incarnation=incarnation,
             copies_results=hello.copies_results,
+            holds_leases=hello.holds_leases,
         )

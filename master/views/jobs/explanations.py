@@ -8,7 +8,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from trimast.master.leader.jobs.stops import has_waited_enough, number_to_restart
+from trimast.master.leader.jobs.stops import (
+    find_replacement_ms,
+    has_waited_enough,
+    number_to_restart,
+)
 from trimast.master.leader.liveness.availability import CONDITIONS
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.roles import limits_against
@@ -427,19 +431,16 @@ def _is_braked(state: LeaderState, job: JobRecord) -> bool:
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
     """Return the wall-clock time at which the first unreachable instance is replaced."""
     registry = state.registry
-    lost = state.agents.outages
-    since_ms = [
-        lost[agent_id].lost_since_ms
-        for agent_id in registry.jobs.running_on(job.info.name)
-        if agent_id in lost
-        and any(
-            registry.is_awaited(task) and task.instance_id.job == job.info.name
-            for task in registry.tasks_of_agent(agent_id)
-            if task.framework_id == JOBS
-        )
+    name = job.info.name
+    times_ms = [
+        find_replacement_ms(state, task)
+        for agent_id in registry.jobs.running_on(name)
+        if agent_id in state.agents.outages
+        for task in registry.tasks_of_agent(agent_id)
+        if task.framework_id == JOBS and task.instance_id.job == name
     ]
-    patience_ms = job.info.policy.lost_after_ms
-    if not since_ms or patience_ms is None:
+    first_ms = min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
+    if first_ms is None:
         return None
-    # `lost_since_ms` is on the clock of `listening_ms`, which is behind by `uncounted_ms`.
-    return state.wall_ms(min(since_ms) + patience_ms + state.uncounted_ms)
+    # These times are on the clock of `listening_ms`, which is behind by `uncounted_ms`.
+    return state.wall_ms(first_ms + state.uncounted_ms)

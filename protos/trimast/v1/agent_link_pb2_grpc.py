@@ -122,6 +122,11 @@ class RunningJobsStub:
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.FromString,
                 _registered_method=True)
+        self.RenewLease = channel.unary_unary(
+                '/trimast.v1.RunningJobs/RenewLease',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseReply.FromString,
+                _registered_method=True)
 
 
 class RunningJobsServicer:
@@ -148,6 +153,13 @@ class RunningJobsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenewLease(self, request, context):
+        """Extends the lease of an agent's tasks. It fails while the agent has an outage.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -165,6 +177,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.FindCheckpoints,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.SerializeToString,
+            ),
+            'RenewLease': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewLease,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -248,6 +265,33 @@ class RunningJobs:
             '/trimast.v1.RunningJobs/FindCheckpoints',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewLease(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/RenewLease',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseReply.FromString,
             options,
             channel_credentials,
             insecure,

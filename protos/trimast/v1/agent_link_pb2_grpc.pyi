@@ -42,6 +42,8 @@ class RunningJobsStub:
     """Whether another agent may read the results of a job, because one of its tasks needs them."""
     FindCheckpoints: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.FindCheckpointsRequest, _agent_link_pb2.FindCheckpointsReply]
     """Which of its checkpoints an agent must keep."""
+    RenewLease: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.RenewLeaseRequest, _agent_link_pb2.RenewLeaseReply]
+    """Extends the lease of an agent's tasks. It fails while the agent has an outage."""
 
 class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -67,5 +69,13 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.FindCheckpointsRequest, _abc.Awaitable[_agent_link_pb2.FindCheckpointsReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.FindCheckpointsReply]:
         """Which of its checkpoints an agent must keep."""
+
+    @_abc_1.abstractmethod
+    def RenewLease(
+        self,
+        request: _agent_link_pb2.RenewLeaseRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.RenewLeaseRequest, _abc.Awaitable[_agent_link_pb2.RenewLeaseReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.RenewLeaseReply]:
+        """Extends the lease of an agent's tasks. It fails while the agent has an outage."""
 
 def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

@@ -98,6 +98,9 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "RunningJobs/FindCheckpoints": lambda _: agent_link_pb2.FindCheckpointsRequest(
         agent_id="a1", ids=[agent_link_pb2.CheckpointId(job="job", job_index=1, fence=2)]
     ),
+    "RunningJobs/RenewLease": lambda _: agent_link_pb2.RenewLeaseRequest(
+        agent_id="a1", launches=[agent_link_pb2.RenewLeaseRequest.Launch(task_id="job.0.0")]
+    ),
     "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
     "Content/Survey": lambda _: content_pb2.SurveyRequest(names=["0" * 64]),
 }

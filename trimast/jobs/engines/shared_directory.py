@@ -1,9 +1,10 @@
 """Tells users which directories a tool needs on the agents, because it exchanges files there."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from trimast.model.jobs.choices import SHARED_DIRECTORY_VARIABLE
 from trimast.process.mounts import is_on_network_file_system
 
 _ENTER: Final = """\
@@ -29,3 +30,9 @@ def describe_shared_directories(tool: str, directories: Iterable[Path]) -> str |
 def in_shared_directory(directory: str, command: Sequence[str]) -> list[str]:
     """Return a command that runs in a directory, or fails and says that it must be shared."""
     return ["/bin/sh", "-c", _ENTER, directory, *command]
+
+
+def with_one_writer(job: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a job of which the masters know that it writes to a shared directory."""
+    variables = {SHARED_DIRECTORY_VARIABLE: "1"}
+    return {**job, "env": {**job.get("env", {}), **variables}}

@@ -86,6 +86,10 @@ class Surge(StrEnum):
     NEVER = "never"
 
 
+SHARED_DIRECTORY_VARIABLE: Final = "TRIMAST_SHARED_DIRECTORY"
+"""A job sets this variable if it writes to a shared directory that none of its fields names."""
+
+
 SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
 """A job asks for numeric ids by setting this variable to "". The leader fills in the ids of the job
 and of the instance, with a space between them."""

@@ -1,5 +1,7 @@
 """No grace period outranks the policy, or the deadline or `max_grace_period` of a drain."""
 
+from typing import Any
+
 import pytest
 
 from tests.harness.leader.fleet_cluster import with_job
@@ -10,11 +12,11 @@ from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
 from trimast.master.views.jobs.rows import job_details
-from trimast.model.agent_link import KillTask, LinkId
+from trimast.model.agent_link import KillTask, LinkId, RunTask
 from trimast.model.ids import JobName
 
 
-def grace_periods(effects: list[LeaderEffect]) -> list[int | None]:
+def grace_periods(effects: list[LeaderEffect]) -> list[Any]:
     return [kill.grace_ms for kill in orders_in(effects, KillTask)]
 
 
@@ -73,7 +75,7 @@ def test_the_policy_shortens_a_grace_period_in_the_launch_and_in_the_kill() -> N
     cluster = with_job(kill_grace="365d")
     cluster.elect()
     [task] = cluster.registry.tasks.values()
-    order = run_task(cluster.leader.state, LinkId(1), task).order
+    [order] = orders_in([run_task(cluster.leader.state, LinkId(1), task)], RunTask)
     assert order.task.kill_grace_ms == 900_000
     cluster.hello()
     cluster.decide(ControlJob(JobName("job"), JobAction.CANCEL))

@@ -1,0 +1,31 @@
+"""Which jobs hold a lease, so that two of their attempts never write to a shared directory at once.
+
+See docs/decisions/0196-leases.md.
+"""
+
+import posixpath
+from typing import Final
+
+from trimast.model.jobs.choices import SHARED_DIRECTORY_VARIABLE, SLURM_IDS
+from trimast.model.jobs.info import JobInfo, has_writable_volume
+from trimast.model.task import has_image
+
+LEASE_MS: Final = 120_000
+"""How long a task may run after its agent has sent the last request that a leader has granted."""
+_MARKS: Final = frozenset({SHARED_DIRECTORY_VARIABLE, SLURM_IDS})
+
+
+def needs_lease(job: JobInfo) -> bool:
+    """Return whether a job may get a second attempt, and is known to write outside its sandbox."""
+    policy = job.policy
+    if policy.is_service or policy.is_at_most_once or policy.lost_after_ms is None:
+        return False
+    run = job.run
+    if has_writable_volume(run.template):
+        return True
+    if posixpath.isabs(run.cwd) and not has_image(run.template):
+        return True
+    for path in (run.options.output, run.options.error):
+        if posixpath.isabs(path) and not path.startswith(("/dev/null", "/dev/std")):
+            return True
+    return any(name in _MARKS for name, _ in run.template.command.environment)
