@@ -13,6 +13,7 @@ from trimast.agent.assembly.execution import Execution
 from trimast.agent.assembly.http_servers import HttpServers
 from trimast.agent.assembly.storage import Storage
 from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.checkpoints.copier import CopierContext, Copiers
 from trimast.agent.config import CLEANUP, AgentConfig
 from trimast.agent.core import events as ev
 from trimast.agent.core.connection import describe_agent
@@ -148,7 +149,10 @@ class RunningAgent:
         )
         self._starvation = StarvationMonitor(self._state)
         pongs = PongFiller(
-            lambda: self._storage.sampler.sample(self._starvation.starved), self._report_machine
+            lambda: self._storage.sampler.sample(
+                self._starvation.starved, self._copiers.find_problem
+            ),
+            self._report_machine,
         )
         self._notice = StandbyNotice(
             describe=lambda: describe_agent(self._state),
@@ -185,6 +189,16 @@ class RunningAgent:
         )
         self._storage: Storage = Storage(context, self._send_to_launcher)
         self._execution: Execution = Execution(context, self._storage, self._on_container_event)
+        self._copiers: Copiers = Copiers(
+            CopierContext(
+                state=self._state,
+                storage=self._storage.checkpoints.storage,
+                sandboxes=self._storage.sandboxes,
+                join_round=self._link.join_round,
+                find_limit=disk_limits.granted_to,
+                find_full_disk=self._execution.containerizer.find_full_disk,
+            )
+        )
         self._assemble_core(stamps, disk_limits)
         self._servers = HttpServers(context, self._storage, self._execution)
         self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
@@ -285,6 +299,7 @@ class RunningAgent:
         self._background_tasks.start(self._storage.result_checker.record_missing())
         self._background_tasks.start(self._storage.cache_collector.keep_collecting())
         self._background_tasks.start(self._storage.checkpoints.retention.keep_collecting())
+        self._background_tasks.start(self._copiers.keep_copying())
         self._background_tasks.start(self._storage.logs.keep_rotating())
         self._background_tasks.start(
             self._execution.usage.keep_sampling(self._execution.containerizer.usage)

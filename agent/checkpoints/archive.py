@@ -12,36 +12,35 @@ import errno
 import hashlib
 import os
 import posixpath
+import shutil
 import stat
 import tempfile
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
+from zlib import crc32
 
 from msgspec import DecodeError, Struct, msgpack
 
+from trimast.agent.checkpoints.listing import ENTRIES_MAX, Listing, list_directory
 from trimast.agent.checkpoints.segments import SegmentWriter
 from trimast.agent.core.tasks.task import FullDisk
-from trimast.agent.sandbox.contents import Note, walk_toward, write_note
-from trimast.agent.sandbox.fetcher.sandbox_tree import DEPTH_MAX, Owner, SandboxTree
+from trimast.agent.sandbox.contents import Note, write_note
+from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag
 from trimast.model.jobs.checkpoints import CheckpointSource
-from trimast.model.jobs.sandbox_paths import is_within
 from trimast.process.durable_files import DISK_FULL_ERRNOS, write_all
-from trimast.process.tree_walk import TreeEntry, TreeTooLarge
-from trimast.process.user_paths import are_hard_links_protected, check_hard_link, open_beneath
+from trimast.process.tree_walk import TreeTooLarge
 
 OBJECT_NAME: Final = "archive.v1"
 """The name of the archive in a result store, below the prefix of its checkpoint."""
-ENTRIES_MAX: Final = 100_000
-PATH_BYTES_MAX: Final = 4000
+_FILES_PER_SEGMENT: Final = 256
 _WRITE_S: Final = 1.0
 """The assumed duration of a write. Linux stamps a file with the time at which a write begins."""
 _LENGTH_BYTES: Final = 2
-_KEPT_TYPES: Final = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
 _DAMAGED: Final = "it does not match its checksum"
 
 
@@ -81,64 +80,72 @@ class Baseline(Struct, frozen=True, array_like=True):
 
 def record_baseline(sandbox: Path, directory: str, *, had_conflicts: bool) -> None:
     """Remember the directory with which a task starts. Raises OSError."""
-    baseline = Baseline(_list_stamps(sandbox, directory), had_conflicts)
+    baseline = Baseline(list_stamps(list_directory(sandbox, directory)), had_conflicts)
     write_note(sandbox, Note.CHECKPOINT, msgpack.encode(baseline))
 
 
-def _list_stamps(sandbox: Path, directory: str) -> _Stamps:
+def list_stamps(listing: Listing) -> _Stamps:
     stamps: _Stamps = {}
-    for entry in _walk(sandbox, directory):
-        if len(stamps) >= ENTRIES_MAX:
-            raise TreeTooLarge(f"it has more than {ENTRIES_MAX:,} files; put them into an archive")
-        info = entry.info
+    for path, entry in listing.entries.items():
         stamp = (stat.S_IFDIR, 0, 0, 0)
-        if not entry.is_directory:
-            stamp = (stat.S_IFMT(info.st_mode), info.st_size, *divmod(info.st_mtime_ns, 10**9))
-        stamps[_relative_path(entry, directory)] = stamp
+        if not stat.S_ISDIR(entry.mode):
+            stamp = (stat.S_IFMT(entry.mode), entry.size_bytes, *divmod(entry.mtime_ns, 10**9))
+        stamps[os.fsencode(path)] = stamp
     return stamps
 
 
-def _relative_path(entry: TreeEntry, directory: str) -> bytes:
-    return os.fsencode(entry.path.removeprefix(f"{directory}/"))
+def check_size(listing: Listing, bytes_max: int | None) -> None:
+    """Raise OSError if a directory exceeds the disk limit of its task, or the whole disk."""
+    if bytes_max is None:
+        bytes_max = shutil.disk_usage(listing.sandbox).total  # A sparse file can have any size.
+    files = (entry for entry in listing.entries.values() if entry.has_contents)
+    if sum(entry.size_bytes for entry in files) > bytes_max:
+        raise TreeTooLarge(f"it exceeds the task's disk limit of {bytes_max} bytes")
+
+
+def check_unchanged(listing: Listing, full_disk: FullDisk | None) -> None:
+    """Raise OSError if a file was changed on a full disk. It would supersede a complete one."""
+    if full_disk is None:
+        return
+    for entry in listing.entries.values():
+        if full_disk.since_s - _WRITE_S <= entry.mtime_ns / 10**9 <= full_disk.until_s:
+            raise OSError(errno.ENOSPC, "the agent's disk was full")
 
 
 def pack(
-    sandbox: Path,
-    directory: str,
+    listing: Listing,
     baseline: Baseline,
     archive: SegmentWriter,
-    stop: StopFlag,
-    *,
-    bytes_max: int,
+    add_contents: Callable[[str], None],
 ) -> int:
-    """Add a directory of a sandbox to an archive. A missing directory counts as empty.
+    """Add a directory to an archive. Raises OSError.
+
+    Args:
+        add_contents: Appends the regular file with this path to the archive.
 
     Returns:
         The size of the first part, which has the changes since `baseline`.
-
-    Raises:
-        OSError: A file cannot be read, or the directory exceeds a limit.
-        Stopped: The caller was cancelled.
     """
-    owner_uid = sandbox.lstat().st_uid
-    stamps = _list_stamps(sandbox, directory)
-    if sum(size for kind, size, _, _ in stamps.values() if kind == stat.S_IFREG) > bytes_max:
-        raise TreeTooLarge(f"it exceeds the task's disk limit of {bytes_max} bytes")
+    stamps = list_stamps(listing)
     for path, (kind, *_) in baseline.stamps.items():
         if path not in stamps or stamps[path][0] != kind:
             _add_header(_Header(b"", stat.S_IFDIR | 0o755, (0, 0), deleted=path), archive)
     changed = {path for path, stamp in stamps.items() if baseline.stamps.get(path) != stamp}
 
     def add_entries(paths: Container[bytes]) -> None:
-        for entry in _walk(sandbox, directory):
-            stop.check()
-            header = _describe(entry, sandbox, directory)
-            if header.path in paths:
-                if header.size_bytes > stamps[header.path][1]:
-                    raise OSError("another process is still changing it")
-                _add_header(header, archive)
-                if header.size_bytes:
-                    _add_contents(entry, archive, owner_uid)
+        for name, entry in listing.entries.items():
+            path = os.fsencode(name)
+            if path not in paths:
+                continue
+            size_bytes = entry.size_bytes if entry.has_contents else 0
+            mtime = divmod(entry.mtime_ns, 10**9)
+            _add_header(_Header(path, entry.mode, mtime, size_bytes, entry.link), archive)
+            if size_bytes:
+                add_contents(name)
+            # The cuts depend only on paths, so a change leaves the other segments as they are.
+            if crc32(path) % _FILES_PER_SEGMENT == 0:
+                archive.end_segment()
+        archive.end_segment()
 
     add_entries(changed)
     changes_bytes = archive.size_bytes
@@ -149,58 +156,6 @@ def pack(
 def _add_header(header: _Header, archive: SegmentWriter) -> None:
     encoded = msgpack.encode(header)
     archive.write(len(encoded).to_bytes(_LENGTH_BYTES) + encoded)
-
-
-def check_unchanged(sandbox: Path, directory: str, full_disk: FullDisk) -> None:
-    """Raise OSError if a file was changed on a full disk. It would supersede a complete one."""
-    for entry in _walk(sandbox, directory):
-        if full_disk.since_s - _WRITE_S <= entry.info.st_mtime <= full_disk.until_s:
-            raise OSError(errno.ENOSPC, "the agent's disk was full")
-
-
-def _walk(sandbox: Path, directory: str) -> Iterator[TreeEntry]:
-    for entry in walk_toward(sandbox, directory):
-        if is_within(directory, entry.path):
-            if not entry.is_directory:
-                raise OSError(errno.ENOTDIR, f"{entry.path} must be a directory, and not a link")
-        elif stat.S_IFMT(entry.info.st_mode) in _KEPT_TYPES:
-            yield entry
-
-
-def _describe(entry: TreeEntry, sandbox: Path, directory: str) -> _Header:
-    # Otherwise a checkpoint that cannot be restored would replace one that can.
-    if entry.path.count("/") >= DEPTH_MAX or len(os.fsencode(entry.path)) > PATH_BYTES_MAX:
-        raise TreeTooLarge(f"a path has more than {DEPTH_MAX} parts or {PATH_BYTES_MAX} bytes")
-    info = entry.info
-    return _Header(
-        path=_relative_path(entry, directory),
-        mode=info.st_mode,
-        mtime=divmod(info.st_mtime_ns, 10**9),
-        size_bytes=info.st_size if stat.S_ISREG(info.st_mode) else 0,
-        link=_read_link(entry, sandbox) if stat.S_ISLNK(info.st_mode) else b"",
-    )
-
-
-def _read_link(entry: TreeEntry, sandbox: Path) -> bytes:
-    """Return the target of a symlink in a form that also works in the next sandbox."""
-    target = os.readlink(entry.name, dir_fd=entry.parent)
-    for root in (sandbox, sandbox.resolve()):
-        if is_within(target, str(root)):
-            return os.fsencode(posixpath.relpath(target, (root / entry.path).parent))
-    return os.fsencode(target)
-
-
-def _add_contents(entry: TreeEntry, archive: SegmentWriter, owner_uid: int) -> None:
-    file = open_beneath(entry.parent, entry.name, os.O_RDONLY)
-    try:
-        info = os.fstat(file)
-        if not stat.S_ISREG(info.st_mode) or info.st_size != entry.info.st_size:
-            raise OSError("another process is still changing it")
-        if not are_hard_links_protected():
-            check_hard_link(info, owner_uid)
-        archive.add_file(file, info)
-    finally:
-        os.close(file)
 
 
 def read_changes(chunks: Iterable[bytes], size_bytes: int) -> Iterator[bytes]:
@@ -251,7 +206,7 @@ class Unpacker:
         """
         self._changes = {}
         try:
-            self._changes = self._apply(_ChunkReader(chunks), changes_bytes)
+            self._changes = self._apply(ChunkReader(chunks), changes_bytes)
         except (FetchFailed, OSError) as error:
             is_disk_full = isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS
             if not is_disk_full and not isinstance(error, CheckpointLost):
@@ -266,13 +221,13 @@ class Unpacker:
             verified.writelines(chunks)
             size_bytes = verified.tell()
             verified.seek(0)
-            reader = _ChunkReader(iter(partial(verified.read, CHUNK_BYTES), b""))
+            reader = ChunkReader(iter(partial(verified.read, CHUNK_BYTES), b""))
             changes = self._apply(reader, size_bytes)
         for path, change in changes.items():
             if self._changes.setdefault(path, change) != change:
                 self.conflicts.add(path)
 
-    def _apply(self, reader: _ChunkReader, changes_bytes: int) -> dict[str, bytes]:
+    def _apply(self, reader: ChunkReader, changes_bytes: int) -> dict[str, bytes]:
         """Apply the entries whose paths nobody else has changed, and return the changes."""
         changes: dict[str, bytes] = {}
         with closing(SandboxTree(self._sandbox, self._owner)) as tree:
@@ -355,7 +310,9 @@ def _create(header: _Header, contents: Iterator[memoryview], tree: SandboxTree, 
         os.close(file)
 
 
-class _ChunkReader:
+class ChunkReader:
+    """Cuts a stream into parts of given sizes."""
+
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self.position = 0
         self._chunks = filter(None, chunks)

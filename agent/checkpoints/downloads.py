@@ -6,12 +6,13 @@ import os
 import shutil
 from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from msgspec import DecodeError, msgpack
 from msgspec.structs import replace
 
 from trimast.agent.checkpoints.archive import (
@@ -22,6 +23,8 @@ from trimast.agent.checkpoints.archive import (
     record_baseline,
     verify,
 )
+from trimast.agent.checkpoints.route import INDEX_TYPE
+from trimast.agent.checkpoints.segments import Segment
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.sandbox.contents import delete_directory
 from trimast.agent.sandbox.fetcher.job_inputs import AGENT_TIMEOUT_S, validate_mounted
@@ -38,7 +41,7 @@ from trimast.model.jobs.checkpoints import (
 )
 from trimast.model.strings import pluralize, printable
 from trimast.net.client.http_peer import HasContext, HttpPeer
-from trimast.output.agent_client import AgentClient
+from trimast.output.agent_client import AgentClient, StreamedResponse
 from trimast.output.errors import ReadError
 from trimast.output.protocol import PEER_CHECKPOINT_PATH
 from trimast.process.fair_slots import FairSlots
@@ -49,6 +52,7 @@ from trimast.stores.mount_cache import allow_for_cache
 
 THREADS_MAX: Final = 16
 CONFLICTS_SHOWN: Final = 5
+INDEX_BYTES_MAX: Final = 8 << 20
 _APPEND: Final = os.O_WRONLY | os.O_APPEND
 
 _Chunks = Generator[bytes]
@@ -102,8 +106,40 @@ class CheckpointDownloader:
         # The last other holder may leave after this, so an earlier copy is not taken on trust.
         await self._delete_if_damaged(source)
         if self._storage.find(source.id) is None:
+            stop = StopFlag()
+            async with self._slots.hold(current_user()):
+                work = partial(self._try_new_segments, source, owner, stop)
+                await run_stoppable(self._pool, stop, work)
+        if self._storage.find(source.id) is None:
             keep = partial(self._storage.add_copy, source, owner)
             await wait.retry(partial(self._download, source, keep))
+
+    def _try_new_segments(self, source: CheckpointSource, owner: str, stop: StopFlag) -> None:
+        """Copy only what has changed. Any error is left to the download of the whole archive."""
+        if not source.holders:
+            return
+        holder = source.holders[0]
+
+        def fetch(numbers: range) -> _Chunks:
+            selection = {"first": numbers.start, "end": numbers.stop}
+            with closing(self._read_holder(holder, source.id, **selection)) as chunks:
+                for chunk in chunks:
+                    stop.check()
+                    yield chunk
+
+        with suppress(FetchFailed, OSError, ReadError, DecodeError):
+            segments = self._read_index(holder, source.id)
+            sizes = [segment.size_bytes for segment in segments]
+            if sizes and min(sizes) > 0 and sum(sizes) == source.size_bytes:
+                self._storage.add_segments(source, owner, segments, fetch, stop)
+
+    def _read_index(self, holder: CheckpointHolder, wanted: CheckpointId) -> list[Segment]:
+        """Return the segments of a checkpoint, or [] if the holder does not name them."""
+        with self._request(holder, wanted, index=1) as response:
+            if response.headers.get("content-type") != INDEX_TYPE:
+                return []
+            body = b"".join(read_changes(response.chunks, INDEX_BYTES_MAX))
+        return msgpack.decode(body, type=list[Segment])
 
     async def _delete_if_damaged(self, source: CheckpointSource) -> None:
         held = self._storage.find(source.id)
@@ -164,17 +200,24 @@ class CheckpointDownloader:
         except OSError as error:
             raise Unavailable(error.strerror) from None  # If it was damaged, it is now deleted.
 
-    def _read_holder(self, holder: CheckpointHolder, wanted: CheckpointId) -> _Chunks:
+    def _request(
+        self, holder: CheckpointHolder, wanted: CheckpointId, **selection: int
+    ) -> AbstractContextManager[StreamedResponse]:
         peer = HttpPeer(holder.address, self._identity, key=holder.key)
-        request = AgentClient(peer, timeout_s=AGENT_TIMEOUT_S).open(
+        return AgentClient(peer, timeout_s=AGENT_TIMEOUT_S).open(
             PEER_CHECKPOINT_PATH.format(name=quote(wanted.job, safe="")),
             since=wanted.job_index,
             number=wanted.number,
             attempt=wanted.attempt,
             fence=wanted.fence,
+            **selection,
         )
+
+    def _read_holder(
+        self, holder: CheckpointHolder, wanted: CheckpointId, **selection: int
+    ) -> _Chunks:
         try:
-            with request as response:
+            with self._request(holder, wanted, **selection) as response:
                 yield from response.chunks
         except ReadError as error:
             if error.status == 404:

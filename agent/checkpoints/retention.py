@@ -9,6 +9,7 @@ from typing import Final
 
 import structlog
 
+from trimast.agent.checkpoints.segments import COPIED_BYTES_MAX
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.core.state import AgentState
 from trimast.agent.sandbox.checksums import Checksums
@@ -63,11 +64,18 @@ class CheckpointRetention:
         """Each user has one batch in progress at a time, since they choose how long it takes."""
 
     def list_sizes(self) -> dict[str, Size]:
-        """Return the size of each user's checkpoints. A hard link counts as a copy."""
-        return sum_by_user(
-            (self._find_owner(held), Size(held.size_bytes, held.segment_count))
-            for held in self._storage.list_held()
-        )
+        """Return the size of each user's checkpoints. A link to a sandbox counts as a copy."""
+        sizes: list[tuple[str, Size]] = []
+        counted: set[tuple[int, int, bytes]] = set()
+        for held in self._storage.list_held():
+            size_bytes = held.size_bytes
+            for segment in held.segments:
+                key = (held.id.job_index, held.id.number, segment.name)
+                if segment.size_bytes > COPIED_BYTES_MAX and key in counted:
+                    size_bytes -= segment.size_bytes
+                counted.add(key)
+            sizes.append((self._find_owner(held), Size(size_bytes, held.segment_count)))
+        return sum_by_user(sizes)
 
     async def keep_collecting(self) -> None:
         await self._sandboxes.is_complete.wait()

@@ -123,15 +123,7 @@ class CheckpointService:
         is_stored = False
         if order.results is not None and order.results.store:
             is_stored = await self._uploader.upload(held, order.results, sandbox)
-        return TakenCheckpoint(
-            held.digest,
-            held.size_bytes,
-            is_stored,
-            is_empty=not held.size_bytes,
-            changes_digest=held.changes_digest,
-            changes_bytes=held.changes_bytes,
-            had_conflicts=held.had_conflicts,
-        )
+        return held.report(is_stored=is_stored)
 
     async def _copy(self, order: CopyCheckpoint) -> CopyOutcome:
         try:

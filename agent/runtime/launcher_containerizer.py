@@ -350,6 +350,14 @@ class LauncherContainerizer:
         if names:
             self.link.send(msg.ForgetTasks(tuple(names)))
 
+    def find_full_disk(self, run: LaunchId) -> FullDisk | None:
+        """Return when the disk was full while a task ran, or None if it was not."""
+        shortage = self._shortages.get(run)
+        if shortage is None:
+            return None
+        until_s = shortage.since_s if shortage.is_warning else shortage.until_s or math.inf
+        return FullDisk(shortage.since_s, until_s)
+
     def in_container(self, key: TaskKey, fence: int) -> bool:
         return self._containers.has(LaunchId(key, fence))
 
@@ -535,9 +543,8 @@ class LauncherContainerizer:
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
         end = termination_event(run, report, held.order.directory, self._secrets)
-        if shortage := self._shortages.get(run):
-            until_s = shortage.since_s if shortage.is_warning else shortage.until_s or math.inf
-            self._on_event(DiskWasFull(*run, FullDisk(shortage.since_s, until_s)))
+        if full_disk := self.find_full_disk(run):
+            self._on_event(DiskWasFull(*run, full_disk))
         self._containers.set_exit_time(run, report.totals.exited_s)
         if held.is_reported or not report.pid:
             self._submit(run, end)

@@ -125,6 +125,7 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
                     calls_failed=sample.calls.failed,
                     cpu_milli=sample.cpu_milli,
                     is_starved=sample.is_starved,
+                    copy_problem=sample.copy_problem,
                 )
                 for sample in message.samples
             )

@@ -20,6 +20,7 @@ from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.agent.server.standby_streams import Invitation, StandbyStreams
 from trimast.agent.server.tls_diagnosis import diagnose_tls
 from trimast.link.orders import CHECKPOINT_ID
+from trimast.link.reports import ROUND_REPORT
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
@@ -33,7 +34,7 @@ from trimast.model.agent_link import (
 )
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName, LaunchId
-from trimast.model.jobs.checkpoints import CheckpointId
+from trimast.model.jobs.checkpoints import ROUND_WAIT_S, CheckpointId, RoundReport
 from trimast.model.jobs.results import InputRead
 from trimast.net.client.leader_search import QUERY_TIMEOUT_S
 from trimast.net.grpc.failover import Heartbeats
@@ -227,6 +228,18 @@ class MasterLink:
         if reply is None or len(reply.counts) != len(launches):
             return None
         return reply.lease_ms, reply.counts
+
+    async def join_round(self, agent_id: AgentId, report: RoundReport) -> int:
+        """Report a step of a copy, and return the time of its round, or 0 if there is none."""
+        if self._invitation is None or not self._is_welcomed:
+            return 0
+        request = agent_link_pb2.JoinRoundRequest(
+            agent_id=agent_id, report=ROUND_REPORT.write(report)
+        )
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+        timeout_s = ROUND_WAIT_S + REQUEST_TIMEOUT_S
+        reply = await _await_reply(stub.JoinRound(request, timeout=timeout_s))
+        return 0 if reply is None else reply.round_ms
 
     async def authorize_input(self, read: InputRead) -> str | None:
         """Return the owner of a job if the leader allows this read, and otherwise None.

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 
 from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Task
 from trimast.agent.runtime.usage import FindMainPids, TaskUsage
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -28,9 +29,17 @@ class TaskSampler:
         self._totals: dict[LaunchId, tuple[float, float] | None] = {}
         self._cpu_milli: dict[LaunchId, int] = {}
 
-    def sample(self, starved: Container[LaunchId] = ()) -> tuple[TaskSample, ...]:
-        tasks = (task for task in self._state.tasks.values() if task.is_live)
-        wanted = (task for task in tasks if task.metadata.counts_calls or task.metadata.is_service)
+    def sample(
+        self,
+        starved: Container[LaunchId] = (),
+        find_copy_problem: Callable[[LaunchId], str] = lambda _launch: "",
+    ) -> tuple[TaskSample, ...]:
+        def is_wanted(task: Task) -> bool:
+            if task.metadata.counts_calls or task.metadata.is_service:
+                return True
+            return bool(find_copy_problem(LaunchId(task.key, task.fence)))
+
+        wanted = (task for task in self._state.tasks.values() if task.is_live and is_wanted(task))
         samples: list[TaskSample] = []
         for task in islice(wanted, SAMPLES_MAX):
             calls = NO_CALLS
@@ -40,7 +49,9 @@ class TaskSampler:
                     calls = read_call_counts(sandbox)
             launch = LaunchId(task.key, task.fence)
             cpu_milli = self._cpu_milli.get(launch)
-            samples.append(TaskSample(task.key.task_id, calls, cpu_milli, launch in starved))
+            is_starved = launch in starved
+            problem = find_copy_problem(launch)
+            samples.append(TaskSample(task.key.task_id, calls, cpu_milli, is_starved, problem))
         return tuple(samples)
 
     async def keep_measuring(

@@ -52,6 +52,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.auth import AccessCommand
 from trimast.master.registry.access.handover import HandOverJobs
 from trimast.master.registry.access.teams import choose_owner
+from trimast.master.registry.checkpoints.rounds import RecordCopyRound
 from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
@@ -117,6 +118,7 @@ _RETRIED = (
     MarkTaskGone,
     RemoveDestroyedVolumes,
     StopInstances,
+    RecordCopyRound,
     RemoveAgent,
     MarkResultsLost,
     AdoptVolumes,

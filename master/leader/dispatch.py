@@ -31,7 +31,7 @@ from trimast.master.leader.agents.standby import (
     on_standby_hello,
 )
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
-from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
+from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
 from trimast.master.leader.failed_commands import note_outcome, refuse_repetitions
 from trimast.master.leader.frameworks.accept import on_offers_accepted
@@ -161,6 +161,8 @@ class Leader:
                 return on_manifest_written(state, event, now_ms)
             case agent_link.CheckpointCopied():
                 return on_checkpoint_copied(state, event, now_ms)
+            case ev.RoundCompleted():
+                return [propose(state, event.command, now_ms)]
             case agent_link.Inventory():
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():

@@ -4,6 +4,7 @@ from msgspec import Struct
 
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.steps import Step
+from trimast.master.registry.checkpoints.rounds import RecordCopyRound
 from trimast.master.registry.cluster.pool_records import PoolMachine
 from trimast.master.registry.command import Command
 from trimast.master.registry.outcome import Outcome
@@ -228,6 +229,12 @@ class BrakeReleased(Struct, frozen=True):
     """An operator confirms that the agents which are missing now are lost."""
 
 
+class RoundCompleted(Struct, frozen=True):
+    """All members of a gang, or one instance, have copied their running checkpoint directories."""
+
+    command: RecordCopyRound
+
+
 class PauseRequested(Struct, frozen=True):
     """An operator pauses or resumes a task.
 
@@ -304,6 +311,7 @@ LeaderEvent = (
     | AgentsStandingBy
     | AgentDisconnected
     | AgentKeyRefused
+    | RoundCompleted
     | FrameworkSubscribed
     | FrameworkUpdateRequested
     | FrameworkDisconnected

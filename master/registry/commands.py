@@ -4,7 +4,7 @@ from typing import Any, Final, TypeGuard
 
 from trimast.master.registry import epochs, requests, versions
 from trimast.master.registry.access import auth, handover, lockout, logins, secrets, sign_on
-from trimast.master.registry.checkpoints import copies, rewinds
+from trimast.master.registry.checkpoints import copies, rewinds, rounds
 from trimast.master.registry.cluster import (
     agent_rules,
     agents,
@@ -50,6 +50,7 @@ _SUBJECTS: Final = (
     policy,
     agent_rules,
     rewinds,
+    rounds,
     sign_on,
     time_limits,
 )

@@ -43,12 +43,14 @@ from trimast.model.agent_link import (
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.status_update import (
+    ERROR_LINE_CHARS_MAX,
     UUID_BYTES,
     CallCounts,
     StatusReason,
     StatusSource,
     StatusUpdate,
 )
+from trimast.model.strings import printable
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
 from trimast.net.grpc.server import MESSAGE_BYTES_MAX
@@ -457,7 +459,9 @@ def _pong_from_proto(message: pb.Pong, link_id: agent_link.LinkId) -> agent_link
 def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
     calls = CallCounts(message.calls_done, message.calls_failed)
     cpu_milli = message.cpu_milli if message.HasField("cpu_milli") else None
-    return agent_link.TaskSample(TaskId(message.task_id), calls, cpu_milli, message.is_starved)
+    problem = printable(message.copy_problem[:ERROR_LINE_CHARS_MAX])
+    task_id = TaskId(message.task_id)
+    return agent_link.TaskSample(task_id, calls, cpu_milli, message.is_starved, problem)
 
 
 def _put(message: pb.MasterMessage, order: Order) -> None:

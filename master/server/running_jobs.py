@@ -7,16 +7,20 @@ from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.link.orders import CHECKPOINT_ID
+from trimast.link.reports import ROUND_REPORT
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
 from trimast.master.leader.jobs.leases import can_renew, still_counts
 from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.results.needs import keeps_results_of
+from trimast.master.server.copy_rounds import CopyRounds
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.checkpoints import CheckpointNeed
 from trimast.model.jobs.results import InputRead
 from trimast.model.releases import Rule
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -28,6 +32,12 @@ LAUNCHES_MAX: Final = 1_000
 class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
     def __init__(self, leader_check: LeaderCheck) -> None:
         self._leader_check = leader_check
+        self._rounds: CopyRounds | None = None
+
+    def _rounds_of(self, leader: ActiveLeader) -> CopyRounds:
+        if self._rounds is None or self._rounds.leader is not leader:
+            self._rounds = CopyRounds(leader)
+        return self._rounds
 
     async def FindRunning(  # noqa: N802 - gRPC's name
         self, request: pb.FindRunningRequest, context: grpc.aio.ServicerContext[Any, Any]
@@ -77,9 +87,25 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         if not await self._leader_check.is_confirmed():  # A deposed leader may not know the task.
             await self._leader_check.redirect(context)
         agent_id = AgentId(request.agent_id)
-        ids = map(CHECKPOINT_ID.read, request.ids)
-        needs = [find_need(leader.state, agent_id, checkpoint_id) for checkpoint_id in ids]
-        return pb.FindCheckpointsReply(needs=needs)
+        rounds = self._rounds_of(leader)
+        reply = pb.FindCheckpointsReply()
+        for checkpoint_id in map(CHECKPOINT_ID.read, request.ids):
+            need = find_need(leader.state, agent_id, checkpoint_id)
+            if need is CheckpointNeed.OBSOLETE and rounds.is_pending(checkpoint_id):
+                need = CheckpointNeed.NEEDED
+            reply.needs.append(need)
+        return reply
+
+    async def JoinRound(  # noqa: N802 - gRPC's name
+        self, request: pb.JoinRoundRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.JoinRoundReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        try:
+            report = ROUND_REPORT.read(request.report)
+        except (ValueError, KeyError) as error:
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"report: {error}")
+        return pb.JoinRoundReply(round_ms=await self._rounds_of(leader).join(agent_id, report))
 
     async def RenewLease(  # noqa: N802 - gRPC's name
         self, request: pb.RenewLeaseRequest, context: grpc.aio.ServicerContext[Any, Any]

@@ -150,7 +150,7 @@ def test_a_disturbed_training_run_repeats_no_step_and_ends_with_the_same_weights
     cluster.revive(stopped, "agent")
     cluster.run("job", "hold", "train")
     agent_id = Path(training.sandbox).parts[-7]
-    cluster.run("agent", "drain", agent_id, "--deadline", "1s", "--wait")
+    cluster.run("agent", "drain", agent_id, "--deadline", "30s", "--wait")
     drained = training.machine
     cluster.kill(drained, "agent")
     cluster.run("job", "release", "train")

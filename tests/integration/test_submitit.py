@@ -112,7 +112,7 @@ def trimast(*arguments):
 executor.update_parameters(timeout_min=5)
 counter, other = executor.submit(Counter(), 2), executor.submit(plain)
 wait_for("started-2"), wait_for("plain")
-trimast("agent", "drain", AGENT, "--deadline", "1s", "--wait")
+trimast("agent", "drain", AGENT, "--deadline", "30s", "--wait")
 trimast("agent", "activate", AGENT)
 assert (counter.result(), other.result()) == (2, "again")
 assert "start 1" in counter.stdout() and "start 2" in counter.stdout()

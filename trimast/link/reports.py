@@ -4,7 +4,7 @@ from sys import intern
 from typing import Final
 
 from trimast.link.values import LABELS, REPORTED_RESOURCES, Pairs
-from trimast.model.jobs.checkpoints import DIGEST_BYTES
+from trimast.model.jobs.checkpoints import DIGEST_BYTES, RoundReport
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
@@ -19,7 +19,7 @@ from trimast.model.status_update import (
 from trimast.model.strings import printable
 from trimast.net.grpc.message_map import Converter, MessageMap
 from trimast.net.grpc.messages import BadMessage
-from trimast.protos.trimast.v1 import status_pb2, task_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2, status_pb2, task_pb2
 
 INCOMPLETE_REPORT: Final = "The report of the agent cannot be read completely"
 _REASONS: Final = {reason.value: reason for reason in StatusReason}
@@ -34,6 +34,7 @@ def _read_labels(messages: list[task_pb2.Label]) -> Pairs:
     return tuple((name, value) for name, value in labels if name not in RESERVED_LABELS)
 
 
+_DIGEST: Final = Converter(bytes, lambda digest: digest[:DIGEST_BYTES])
 _REPORT: Final = MessageMap(
     StatusUpdate,
     status_pb2.StatusUpdate,
@@ -42,8 +43,8 @@ _REPORT: Final = MessageMap(
         "agent_id": Converter(str, intern),
         "timestamp_ms": Converter(int, lambda time_ms: min(max(time_ms, 0), TIMESTAMP_MS_MAX)),
         "last_error_line": Converter(str, lambda line: line[:ERROR_LINE_CHARS_MAX]),
-        "digest": Converter(bytes, lambda digest: digest[:DIGEST_BYTES]),
-        "changes_digest": Converter(bytes, lambda digest: digest[:DIGEST_BYTES]),
+        "digest": _DIGEST,
+        "changes_digest": _DIGEST,
         "error": Converter(str, lambda error: printable(error)[:ERROR_LINE_CHARS_MAX]),
         "labels": Converter(LABELS.write, _read_labels),
         Resources: REPORTED_RESOURCES,
@@ -53,6 +54,9 @@ _REPORT: Final = MessageMap(
         Upload: Converter(str, lambda name: _UPLOADS.get(name, Upload.FAILED)),
     },
     exclude=("unreachable_ms",),
+)
+ROUND_REPORT: Final = MessageMap(
+    RoundReport, agent_link_pb2.RoundReport, {"digest": _DIGEST, "changes_digest": _DIGEST}
 )
 
 

@@ -496,12 +496,14 @@ class TaskSample(Value):
     Attributes:
         cpu_milli: The recent CPU use of a task of a service in thousandths of a core, or None.
         is_starved: Whether it has recently waited for a CPU for much of the time.
+        copy_problem: Why the latest changes in its checkpoint directory have no copy, or "".
     """
 
     task_id: TaskId
     calls: CallCounts
     cpu_milli: int | None = None
     is_starved: bool = False
+    copy_problem: str = ""
 
 
 STARVED_JOBS_MAX: Final = 16
@@ -544,7 +546,8 @@ class Pong(Value):
     """The response to a ping.
 
     Attributes:
-        samples: One for each running task that counts calls or belongs to a service.
+        samples: One for each running task that counts calls, belongs to a service, or has a
+            `copy_problem`.
         probe: That of the ping.
         machine: None if it has not changed since the last pong on this link.
     """

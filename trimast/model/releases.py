@@ -64,6 +64,7 @@ class Rule:
     SPREAD_SERVICES: Final = _RELEASE_2_0
     USE_HOME_OF_ACCOUNTS: Final = _RELEASE_2_0
 
+    COPY_RUNNING_CHECKPOINTS: Final = _RELEASE_2_1
     END_TASKS_BY_DEADLINE: Final = _RELEASE_2_1
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
@@ -87,7 +88,7 @@ ADDED_RESPONSE_KEYS: Final = {
     "AgentSummary": {"setup_problems"},
     "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
     "JobDetails": {"scarcity", "scarcity_note"},
-    "InstanceRow": {"killed_at_ms"},
+    "InstanceRow": {"checkpoint", "killed_at_ms"},
     "JobRow": {"is_unfetched"},
     "OutputLocation": {"is_empty", "other_holders", "ran_on"},
     "UserDiskUse": {"unfetched_bytes"},

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.checkpoints.copies import depends_on, find_checkpoint, has_expired
+from trimast.master.registry.checkpoints.rounds import find_current_attempt
 from trimast.master.registry.checkpoints.table import Checkpoint, Group, Holders
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -22,6 +23,7 @@ from trimast.model.jobs.checkpoints import (
 )
 from trimast.model.jobs.info import task_id_of
 from trimast.model.jobs.results import InputRead, attempt_prefix
+from trimast.model.releases import Rule
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -36,23 +38,27 @@ def plan_checkpoint(
     own_id = CheckpointId(job.info.name, job.index, number, task.instance_id.attempt, task.fence)
     plan = CheckpointPlan(directory, own_id, is_taken_after_success=job.info.policy.is_gang)
     lineage = registry.jobs.checkpoints.of(job.info.name, number)
-    source = lineage.resumption_of(own_id.attempt).source
+    source = lineage.resumption_of(own_id.attempt).moment
     if source is None:
         return plan
     checkpoint = lineage.find(source)
     if checkpoint is None:
         # It was lost after the choice. The agent declines the task, which leads to a new choice.
-        return replace(plan, resume=CheckpointSource(replace(own_id, attempt=source), b"", 0))
+        lost_id = replace(own_id, attempt=source.attempt)
+        return replace(plan, resume=CheckpointSource(lost_id, b"", 0))
     return replace(plan, resume=locate(registry, job, number, checkpoint, lineage.offered))
 
 
 def list_changes(registry: RegistryState, resume: CheckpointId) -> tuple[CheckpointSource, ...]:
     """Return what each member of a gang has changed in an attempt, or () if that is not known."""
     job = registry.jobs.records[resume.job]
+    own = find_checkpoint(registry, resume)
+    if own is None:
+        return ()
     changes: list[CheckpointSource] = []
     for number in range(job.info.count):
         lineage = registry.jobs.checkpoints.of(resume.job, number)
-        checkpoint = lineage.find(resume.attempt)
+        checkpoint = lineage.find(own.moment)
         if checkpoint is None or checkpoint.is_unchanged:
             continue
         if not checkpoint.changes_digest:
@@ -90,7 +96,8 @@ def find_need(state: LeaderState, agent_id: AgentId, checkpoint_id: CheckpointId
     checkpoint = find_checkpoint(registry, checkpoint_id)
     if checkpoint is None or has_expired(registry, checkpoint_id.job):
         task_id = task_id_of(checkpoint_id.job, checkpoint_id.number, checkpoint_id.attempt)
-        is_report_pending = TaskKey(JOBS, task_id) in registry.tasks
+        task = registry.tasks.get(TaskKey(JOBS, task_id))
+        is_report_pending = task is not None and task.fence == checkpoint_id.fence
         # An operator may still restore a newer backup, which knows the checkpoint.
         if (
             is_report_pending
@@ -103,12 +110,31 @@ def find_need(state: LeaderState, agent_id: AgentId, checkpoint_id: CheckpointId
         return CheckpointNeed.OBSOLETE
     if checkpoint.is_stored or agent_id not in checkpoint.holders:
         return CheckpointNeed.NEEDED
-    if _is_being_fetched(registry, agent_id, checkpoint_id):
+    if _is_being_fetched(registry, agent_id, checkpoint_id, checkpoint):
         return CheckpointNeed.LEAVING
     has_target = checkpoint_id.job not in state.evacuation.without_target
     if has_target and depends_on(registry, Group(checkpoint_id.job, checkpoint.holders), agent_id):
         return CheckpointNeed.LEAVING
     return CheckpointNeed.NEEDED
+
+
+def count_round_members(state: LeaderState, agent_id: AgentId, plan_id: CheckpointId) -> int:
+    """Return how many attempts copy their directories together with this one; 0 if it may not."""
+    registry = state.registry
+    if not registry.follows(Rule.COPY_RUNNING_CHECKPOINTS):
+        return 0
+    if find_current_attempt(registry, agent_id, plan_id) is None:
+        return 0
+    job = registry.jobs.records[plan_id.job]
+    return job.info.count - job.number_failed if job.info.policy.is_gang else 1
+
+
+def is_in_transit(state: LeaderState, plan_id: CheckpointId) -> bool:
+    """Return whether an agent is fetching a checkpoint of this instance.
+
+    New copies wait for that. Otherwise each could be obsolete before it has a second holder.
+    """
+    return (plan_id.job, plan_id.number) in state.evacuation.copies
 
 
 def _is_superseded(registry: RegistryState, checkpoint_id: CheckpointId) -> bool:
@@ -124,13 +150,13 @@ def _is_superseded(registry: RegistryState, checkpoint_id: CheckpointId) -> bool
 
 
 def _is_being_fetched(
-    registry: RegistryState, holder: AgentId, checkpoint_id: CheckpointId
+    registry: RegistryState, holder: AgentId, checkpoint_id: CheckpointId, checkpoint: Checkpoint
 ) -> bool:
     """Return whether an attempt that knows of no other holder has yet to start."""
     name = checkpoint_id.job
     lineage = registry.jobs.checkpoints.of(name, checkpoint_id.number)
-    source = lineage.resumptions[-1].source
-    if lineage.offered != (holder,) or source != checkpoint_id.attempt:
+    source = lineage.resumptions[-1].moment
+    if lineage.offered != (holder,) or source != checkpoint.moment:
         return False
     readers: Iterable[int] = (checkpoint_id.number,)
     # Only an agent that leaves acts on the result, so no other is worth a look at the whole gang.

@@ -94,7 +94,7 @@ def _copy_group(state: LeaderState, group: Group, without_target: set[JobName]) 
         return
     job = jobs.records[group.job]
     # A shutdown may not leave time for all, so the newest checkpoints go first.
-    for number, attempt in list(reversed(jobs.checkpoints.members_of(group))):
+    for number, moment in list(reversed(jobs.checkpoints.members_of(group))):
         yield None
         if memory.load[holder] >= COPIES_PER_AGENT_MAX:
             return
@@ -103,7 +103,7 @@ def _copy_group(state: LeaderState, group: Group, without_target: set[JobName]) 
         target = yield from _find_target(state, job, group.holders, holder, without_target)
         if target is None:
             return
-        checkpoint = jobs.checkpoints.of(group.job, number).find(attempt)
+        checkpoint = jobs.checkpoints.of(group.job, number).find(moment)
         if checkpoint is None or checkpoint.holders != group.holders:
             continue
         source = locate(state.registry, job, number, checkpoint, (holder,))

@@ -47,10 +47,8 @@ class UpdateCheckpointHolders(Command):
 
 def find_checkpoint(state: RegistryState, checkpoint_id: CheckpointId) -> Checkpoint | None:
     lineage = state.jobs.checkpoints.of(checkpoint_id.job, checkpoint_id.number)
-    checkpoint = lineage.find(checkpoint_id.attempt)
-    if checkpoint is None or checkpoint.fence != checkpoint_id.fence:
-        return None
-    return checkpoint
+    of_attempt = lineage.list_of(checkpoint_id.attempt)
+    return next((kept for kept in of_attempt if kept.fence == checkpoint_id.fence), None)
 
 
 def without_holders(checkpoint: Checkpoint, removed: Holders) -> Checkpoint:
@@ -60,14 +58,14 @@ def without_holders(checkpoint: Checkpoint, removed: Holders) -> Checkpoint:
 
 def with_copies(lineage: Lineage, changed: Checkpoint) -> Lineage:
     """Return a lineage with a changed checkpoint, or without it if no copy is left."""
-    checkpoints = {checkpoint.attempt: checkpoint for checkpoint in lineage.checkpoints}
+    checkpoints = {checkpoint.moment: checkpoint for checkpoint in lineage.checkpoints}
     if changed.holders or changed.is_stored:
-        checkpoints[changed.attempt] = changed
+        checkpoints[changed.moment] = changed
         return replace(lineage, checkpoints=tuple(checkpoints.values()))
-    if changed.attempt == max(checkpoints):
+    if changed.moment == max(checkpoints):
         gap = f"the checkpoint of attempt {changed.attempt} was damaged or missing"
         lineage = lineage.with_gap(gap)
-    del checkpoints[changed.attempt]
+    del checkpoints[changed.moment]
     return replace(lineage, checkpoints=tuple(checkpoints.values()))
 
 

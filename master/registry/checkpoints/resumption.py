@@ -1,7 +1,7 @@
 """Records the checkpoint that an attempt leaves, and chooses the one that the next attempt gets.
 
 The unit of both is a team: all instances of a gang, or else one instance. A team can resume from
-an attempt only if each member has its checkpoint of that attempt.
+a moment only if each member has its checkpoint of that moment.
 """
 
 from collections.abc import Callable, Sequence
@@ -10,14 +10,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.copies import with_copies, without_holders
-from trimast.master.registry.checkpoints.table import Checkpoint, Holders, Lineage, Resumption
+from trimast.master.registry.checkpoints.table import (
+    Checkpoint,
+    Holders,
+    Lineage,
+    Moment,
+    Resumption,
+)
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
 from trimast.master.registry.jobs.records import JobRecord, numbers_in
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.state import RegistryState
+from trimast.model.ids import JOBS, TaskKey
 from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.choices import EARLIER_MAX
+from trimast.model.jobs.info import task_id_of
 from trimast.model.jobs.start_error import StartError
 from trimast.model.releases import Rule
 
@@ -64,7 +72,7 @@ def _with_end(
     lineage: Lineage, record: Attempt, fence: int, taken: TakenCheckpoint | None
 ) -> Lineage:
     if record.start_error is StartError.CHECKPOINT_LOST:
-        source = lineage.find(lineage.resumption_of(record.attempt).source)
+        source = lineage.find(lineage.resumption_of(record.attempt).moment)
         if source is None:
             return lineage
         # The agent has not tried the other holders, which may have intact copies.
@@ -74,18 +82,11 @@ def _with_end(
         return lineage
     if taken is None or taken.error:
         cause = record.reason if taken is None else taken.error
-        return replace(lineage, gaps=(f"attempt {record.attempt} left no checkpoint ({cause})",))
-    checkpoint = Checkpoint(
-        attempt=record.attempt,
-        fence=fence,
-        digest=taken.digest,
-        size_bytes=taken.size_bytes,
-        holders=(record.agent_id,),
-        is_stored=taken.is_stored,
-        is_empty=taken.is_empty,
-        changes_digest=taken.changes_digest,
-        changes_bytes=taken.changes_bytes,
-    )
+        gap = f"attempt {record.attempt} left no checkpoint ({cause})"
+        if lineage.list_of(record.attempt):
+            gap = f"attempt {record.attempt} left only a copy from while it ran ({cause})"
+        return replace(lineage, gaps=(gap,))
+    checkpoint = Checkpoint.from_report(record.attempt, fence, record.agent_id, taken)
     if taken.had_conflicts:
         lineage = lineage.with_note(record.attempt, _CONFLICT)
     return replace(lineage, checkpoints=(*lineage.checkpoints, checkpoint), gaps=())
@@ -97,23 +98,42 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage], ended:
     It keeps its newest complete attempt, those to fall back on if that is torn, and the newest
     stored one before it.
     """
-    newest = _find_newest(team, lambda _checkpoint: True)
-    fallback = _find_newest(team, lambda kept: kept.is_stored and kept.attempt != newest)
-    attempts = {newest, fallback}
+    newest = _find_newest(team, _is_any)
+    moments = {_find_newest(team, lambda kept: kept.is_stored and kept.moment != newest)}
+    attempts = {None if newest is None else newest.attempt}
     if state.follows(Rule.KEEP_EARLIER_CHECKPOINTS):
         attempts.update(_select_earlier(state, team, ended))
+    for attempt in attempts:
+        moments |= select_moments(team, attempt)
     if job.info.policy.is_gang and len(team) < job.info.count:
         # A retry brings the failed instances back, and needs an attempt that they have too.
         gang = [
             state.jobs.checkpoints.of(job.info.name, number) for number in range(job.info.count)
         ]
-        attempts.add(_find_newest(gang, lambda _checkpoint: True))
+        moments.add(_find_newest(gang, _is_any))
     for lineage in team:
         gaps = lineage.gaps
-        if lineage.checkpoints and lineage.checkpoints[-1].attempt != newest:
+        if lineage.checkpoints and lineage.checkpoints[-1].moment != newest:
             gaps = lineage.with_gap(_describe_incomplete(lineage.checkpoints[-1])).gaps
-        needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in attempts)
+        needed = tuple(kept for kept in lineage.checkpoints if kept.moment in moments)
         state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gaps=gaps))
+
+
+def select_moments(team: Sequence[Lineage], attempt: int | None) -> set[Moment | None]:
+    """Return the checkpoints of one attempt that no other one of it can stand in for."""
+
+    def find_newest(accepts: Callable[[Checkpoint], bool]) -> Moment | None:
+        return _find_newest(team, lambda kept: kept.attempt == attempt and accepts(kept))
+
+    return {
+        find_newest(_is_any),
+        find_newest(lambda kept: not kept.is_hurried),
+        find_newest(lambda kept: kept.is_stored or len(kept.holders) > 1),
+    }
+
+
+def _is_any(_checkpoint: Checkpoint) -> bool:
+    return True
 
 
 def _select_earlier(state: RegistryState, team: Sequence[Lineage], ended: int) -> list[int | None]:
@@ -121,9 +141,11 @@ def _select_earlier(state: RegistryState, team: Sequence[Lineage], ended: int) -
 
     An attempt that saves has loaded its source, unless it has only logged its failure to do so.
     """
-    complete = sorted(_find_complete(team, lambda _checkpoint: True))
-    left = [lineage.find(ended) for lineage in team]
-    if ended not in complete or all(kept and kept.is_unchanged for kept in left):
+    moments = _find_complete(team, _is_any)
+    complete = sorted({moment.attempt for moment in moments})
+    last = max((moment for moment in moments if moment.attempt == ended), default=None)
+    left = [lineage.find(last) for lineage in team]
+    if last is None or all(kept and kept.is_unchanged for kept in left):
         return [*complete[:2]]
     source = team[0].resumption_of(ended).source
     latest = (state.jobs.attempts.latest(lineage.job, lineage.number) for lineage in team)
@@ -153,34 +175,56 @@ def choose_checkpoints(state: RegistryState, job: JobRecord, started: Sequence[T
 def _choose_for_team(state: RegistryState, job: JobRecord, tasks: Sequence[TaskRecord]) -> None:
     table = state.jobs.checkpoints
     team = [table.of(job.info.name, task.instance_id.number) for task in tasks]
-    source = _find_newest(team, lambda checkpoint: _is_available(state, job, checkpoint))
+    source = _choose_source(state, job, team)
     # Often only one instance of a gang saves anything.
     is_empty = all(kept.is_empty for member in team if (kept := member.find(source)))
     for task, lineage in zip(tasks, team, strict=True):
         note = _explain_choice(state, job, lineage, source)
         if is_empty and not note:
             note = f"it was empty; write to {job.info.run.checkpoint} in the sandbox"
-        resumptions = lineage.resumptions
-        if (source, note) != (resumptions[-1].source, resumptions[-1].note):
-            limit = RESUMPTIONS_MIN + EARLIER_MAX // job.info.count
-            resumption = Resumption(task.instance_id.attempt, source, note)
-            resumptions = (*resumptions, resumption)[-limit:]
         checkpoint = lineage.find(source)
-        offered = () if checkpoint is None else _select_holders(state, job, checkpoint)
+        resumptions = lineage.resumptions
+        if (source, note) != (resumptions[-1].moment, resumptions[-1].note):
+            limit = RESUMPTIONS_MIN + EARLIER_MAX // job.info.count
+            resumption = Resumption(task.instance_id.attempt, None, note)
+            if checkpoint is not None:
+                resumption = replace(
+                    resumption, source=checkpoint.attempt, copied_ms=checkpoint.copied_ms
+                )
+            resumptions = (*resumptions, resumption)[-limit:]
+        offered = () if checkpoint is None else _select_holders(state, job, lineage, checkpoint)
         table.put(replace(lineage, resumptions=resumptions, offered=offered))
 
 
+def _choose_source(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> Moment | None:
+    """Return the newest available checkpoint, unless another of its attempt spares a wait."""
+    available: list[set[Moment]] = []
+    present: list[set[Moment]] = []
+    for lineage in team:
+        usable = [kept for kept in lineage.checkpoints if _is_available(state, job, lineage, kept)]
+        available.append({kept.moment for kept in usable})
+        present.append({kept.moment for kept in usable if _is_present(state, lineage, kept)})
+    newest = max(set.intersection(*available), default=None)
+    if newest is None:
+        return None
+    spares = (moment for moment in set.intersection(*present) if moment.attempt == newest.attempt)
+    return max(spares, default=newest)
+
+
 def _explain_choice(
-    state: RegistryState, job: JobRecord, lineage: Lineage, source: int | None
+    state: RegistryState, job: JobRecord, lineage: Lineage, source: Moment | None
 ) -> str:
-    """Return why the checkpoint of `source` lacks the latest work of an instance, or ""."""
-    if not lineage.checkpoints or lineage.checkpoints[-1].attempt == source:
+    """Return why the checkpoint `source` lacks the latest work of an instance, or ""."""
+    if not lineage.checkpoints or lineage.checkpoints[-1].moment == source:
         return lineage.describe_gaps()
     skipped = lineage.checkpoints[-1]
-    if _is_available(state, job, skipped):
+    holders = ", ".join(skipped.holders)
+    has_spare = source is not None and source.attempt == skipped.attempt
+    if has_spare and not _is_present(state, lineage, skipped):
+        reason = f"a later checkpoint of that attempt is only on agent {holders}"
+    elif _is_available(state, job, lineage, skipped):
         reason = _describe_incomplete(skipped)
     else:
-        holders = ", ".join(skipped.holders)
         reason = f"the checkpoint of attempt {skipped.attempt} was lost with agent {holders}"
     return lineage.with_gap(reason).describe_gaps()
 
@@ -202,23 +246,51 @@ def _team_of(state: RegistryState, job: JobRecord, record: Attempt) -> list[Line
     return [state.jobs.checkpoints.of(name, number) for number in numbers]
 
 
-def _find_newest(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> int | None:
-    """Return the newest attempt of which each member has an acceptable checkpoint, or None."""
+def _find_newest(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> Moment | None:
+    """Return the newest moment of which each member has an acceptable checkpoint, or None."""
     return max(_find_complete(team, accepts), default=None)
 
 
-def _find_complete(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> set[int]:
-    attempts = [{kept.attempt for kept in member.checkpoints if accepts(kept)} for member in team]
-    return set.intersection(*attempts)
+def _find_complete(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> set[Moment]:
+    moments = [{kept.moment for kept in member.checkpoints if accepts(kept)} for member in team]
+    return set.intersection(*moments)
 
 
-def _is_available(state: RegistryState, job: JobRecord, checkpoint: Checkpoint) -> bool:
-    return checkpoint.is_stored or bool(_select_holders(state, job, checkpoint))
+def _is_available(
+    state: RegistryState, job: JobRecord, lineage: Lineage, checkpoint: Checkpoint
+) -> bool:
+    return checkpoint.is_stored or bool(_select_holders(state, job, lineage, checkpoint))
 
 
-def _select_holders(state: RegistryState, job: JobRecord, checkpoint: Checkpoint) -> Holders:
+def _is_present(state: RegistryState, lineage: Lineage, checkpoint: Checkpoint) -> bool:
+    holders = _list_holders(state, lineage, checkpoint)
+    return checkpoint.is_stored or any(agent.is_reachable for agent in holders)
+
+
+def _list_holders(
+    state: RegistryState, lineage: Lineage, checkpoint: Checkpoint
+) -> list[AgentRecord]:
+    """Return the holders, newest first, without an agent that was lost while the attempt ran.
+
+    That agent has had its time in `lost_after`, so the next attempt does not wait for it again.
+    """
+    holders = list(filter(None, map(state.agents.get, reversed(checkpoint.holders))))
+    task_id = task_id_of(lineage.job, lineage.number, checkpoint.attempt)
+    task = state.tasks.get(TaskKey(JOBS, task_id))
+    if task is None or not checkpoint.copied_ms:
+        return holders
+    return [
+        agent
+        for agent in holders
+        if agent.agent_id != task.agent_id or (agent.is_reachable and agent.absence is None)
+    ]
+
+
+def _select_holders(
+    state: RegistryState, job: JobRecord, lineage: Lineage, checkpoint: Checkpoint
+) -> Holders:
     """Return the holders to fetch from, newest first. Absent ones are only a last resort."""
-    known = filter(None, map(state.agents.get, reversed(checkpoint.holders)))
+    known = _list_holders(state, lineage, checkpoint)
     trusted = [agent for agent in known if state.access.key_of_agent(agent.agent_id) != ""]
     reachable = tuple(agent.agent_id for agent in trusted if agent.is_reachable)
     if reachable or checkpoint.is_stored:
@@ -230,13 +302,14 @@ def list_awaited_holders(
     state: RegistryState, job: JobRecord, number: int, clock_ms: int
 ) -> Holders:
     """Return the agents of which the next attempt would wait for one, if all were absent."""
-    checkpoints = state.jobs.checkpoints.of(job.info.name, number).checkpoints
-    if not checkpoints or checkpoints[-1].is_stored:
+    lineage = state.jobs.checkpoints.of(job.info.name, number)
+    held = [kept for kept in lineage.checkpoints if _list_holders(state, lineage, kept)]
+    if not held or lineage.checkpoints[-1].is_stored:
         return ()
-    holders = filter(None, map(state.agents.get, checkpoints[-1].holders))
     return tuple(
         agent.agent_id
-        for agent in holders
+        for checkpoint in lineage.list_of(held[-1].attempt)
+        for agent in _list_holders(state, lineage, checkpoint)
         if agent.is_reachable or _is_awaited(job, agent, clock_ms)
     )
 

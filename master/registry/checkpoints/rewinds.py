@@ -64,6 +64,9 @@ def _rewind(
     newest = -1 if attempt is None else attempt
     for lineage in lineages:
         kept = tuple(older for older in lineage.checkpoints if older.attempt <= newest)
+        # A hurried copy may hold half of a save, so going back to its attempt means the quiet one.
+        if any(older.attempt == newest and not older.is_hurried for older in kept):
+            kept = tuple(older for older in kept if older.attempt < newest or not older.is_hurried)
         if kept != lineage.checkpoints:
             state.jobs.checkpoints.put(replace(lineage, checkpoints=kept, gaps=(gap,)))
     return outcome
@@ -92,8 +95,8 @@ def _validate_choice(command: ControlJob, lineages: list[Lineage], attempt: int)
             " cancel the job first if it is running"
         )
     for lineage in lineages:
-        if lineage.find(attempt) is None:
-            kept = ", ".join(str(checkpoint.attempt) for checkpoint in lineage.checkpoints)
+        if not lineage.list_of(attempt):
+            kept = ", ".join(dict.fromkeys(str(older.attempt) for older in lineage.checkpoints))
             return (
                 f"{command.job}.{lineage.number} has no checkpoint of attempt {attempt}; choose one"
                 f" of its attempts {kept}, or select instances with --like"

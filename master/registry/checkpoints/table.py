@@ -7,20 +7,36 @@ from msgspec.structs import replace
 
 from trimast.master.registry.collections import add_key, drop_key
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.value import Value
 
 LINEAGE_BYTES: Final = 1_000
 """The size that each instance of a job with `checkpoint` counts against its owner's budget."""
 
 Holders = tuple[AgentId, ...]
+_AT_EXIT_MS: Final = 2**63
+
+
+class Moment(NamedTuple):
+    """Names a checkpoint of an instance. The members of a gang share it, and later is greater."""
+
+    attempt: int
+    time_ms: int
+
+    @classmethod
+    def of(cls, attempt: int, copied_ms: int = 0) -> Moment:
+        return cls(attempt, copied_ms or _AT_EXIT_MS)
 
 
 class Checkpoint(Value):
     """A checkpoint that was reported as durable. `TakenCheckpoint` describes the other fields.
 
     Attributes:
-        attempt, fence: The attempt that has left it.
+        attempt, fence: As in `CheckpointId`.
         holders: The agents that have a copy, oldest first.
+        copied_ms: The cluster time at which it was copied from the running attempt, or 0 if it was
+            taken after the exit.
+        is_hurried: Whether the program was changing the directory around that time.
     """
 
     attempt: int
@@ -32,6 +48,28 @@ class Checkpoint(Value):
     is_empty: bool
     changes_digest: bytes = b""
     changes_bytes: int = 0
+    copied_ms: int = 0
+    is_hurried: bool = False
+
+    @classmethod
+    def from_report(
+        cls, attempt: int, fence: int, holder: AgentId, taken: TakenCheckpoint
+    ) -> Checkpoint:
+        return cls(
+            attempt=attempt,
+            fence=fence,
+            digest=taken.digest,
+            size_bytes=taken.size_bytes,
+            holders=(holder,),
+            is_stored=taken.is_stored,
+            is_empty=taken.is_empty,
+            changes_digest=taken.changes_digest,
+            changes_bytes=taken.changes_bytes,
+        )
+
+    @property
+    def moment(self) -> Moment:
+        return Moment.of(self.attempt, self.copied_ms)
 
     @property
     def is_unchanged(self) -> bool:
@@ -45,11 +83,17 @@ class Resumption(Value):
     Attributes:
         source: The attempt whose checkpoint it gets, or None.
         note: Why it gets no checkpoint, an older one or an empty one; otherwise "".
+        copied_ms: That of the checkpoint.
     """
 
     first_attempt: int
     source: int | None
     note: str
+    copied_ms: int = 0
+
+    @property
+    def moment(self) -> Moment | None:
+        return None if self.source is None else Moment.of(self.source, self.copied_ms)
 
 
 UNKNOWN_RESUMPTION: Final = Resumption(0, None, "")
@@ -74,9 +118,13 @@ class Lineage(Value):
     offered: Holders = ()
     gaps: tuple[str, ...] = (_FIRST_START.note,)
 
-    def find(self, attempt: int | None) -> Checkpoint | None:
-        """Return the checkpoint that this attempt has left, if it is still kept."""
-        return next((kept for kept in self.checkpoints if kept.attempt == attempt), None)
+    def find(self, moment: Moment | None) -> Checkpoint | None:
+        """Return a checkpoint, if it is still kept."""
+        return next((kept for kept in self.checkpoints if kept.moment == moment), None)
+
+    def list_of(self, attempt: int) -> list[Checkpoint]:
+        """Return the checkpoints of an attempt that are still kept, oldest first."""
+        return [kept for kept in self.checkpoints if kept.attempt == attempt]
 
     def after_restore(self) -> Lineage:
         """Return this lineage with a gap for the attempts that a lost cluster may have run."""
@@ -96,7 +144,8 @@ class Lineage(Value):
         resumption = self.resumption_of(attempt)
         notes = "; ".join(filter(None, (resumption.note, note)))
         earlier = (kept for kept in self.resumptions if kept.first_attempt < attempt)
-        return replace(self, resumptions=(*earlier, Resumption(attempt, resumption.source, notes)))
+        noted = replace(resumption, first_attempt=attempt, note=notes)
+        return replace(self, resumptions=(*earlier, noted))
 
     def resumption_of(self, attempt: int) -> Resumption:
         for resumption in reversed(self.resumptions):
@@ -116,14 +165,14 @@ class CheckpointTable(Struct):
     """The checkpoints of the listed jobs.
 
     Attributes:
-        lineages: By job and number. An instance has an entry once an attempt has run and ended,
-            or the cluster was restored.
-        unstored: The instance number and the attempt of each member of each `Group`.
+        lineages: By job and number. An instance has an entry once an attempt has ended or was
+            copied, or the cluster was restored.
+        unstored: The instance number and the moment of each member of each `Group`.
         groups_on: The groups of each agent, so that a drain need not look at each checkpoint.
     """
 
     lineages: dict[JobName, dict[int, Lineage]] = field(default_factory=dict)
-    unstored: dict[JobName, dict[Holders, dict[tuple[int, int], None]]] = field(
+    unstored: dict[JobName, dict[Holders, dict[tuple[int, Moment], None]]] = field(
         default_factory=dict
     )
     groups_on: dict[AgentId, dict[Group, None]] = field(default_factory=dict)
@@ -131,7 +180,7 @@ class CheckpointTable(Struct):
     def of(self, job: JobName, number: int) -> Lineage:
         return self.lineages.get(job, {}).get(number) or Lineage(job, number)
 
-    def members_of(self, group: Group) -> dict[tuple[int, int], None]:
+    def members_of(self, group: Group) -> dict[tuple[int, Moment], None]:
         return self.unstored.get(group.job, {}).get(group.holders, {})
 
     def put(self, lineage: Lineage) -> None:
@@ -153,14 +202,14 @@ class CheckpointTable(Struct):
 
     def _index(self, lineage: Lineage, checkpoint: Checkpoint) -> None:
         groups = self.unstored.setdefault(lineage.job, {})
-        add_key(groups, checkpoint.holders, (lineage.number, checkpoint.attempt))
+        add_key(groups, checkpoint.holders, (lineage.number, checkpoint.moment))
         for agent_id in checkpoint.holders:
             add_key(self.groups_on, agent_id, Group(lineage.job, checkpoint.holders))
 
     def _unindex(self, lineage: Lineage, checkpoint: Checkpoint) -> None:
         group = Group(lineage.job, checkpoint.holders)
         members = self.members_of(group)
-        del members[lineage.number, checkpoint.attempt]
+        del members[lineage.number, checkpoint.moment]
         if not members:
             self._drop_group(group)
 

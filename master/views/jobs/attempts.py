@@ -250,7 +250,7 @@ def attempt_row(
     if job.info.run.checkpoint and job.info.name in registry.jobs.records:
         lineage = registry.jobs.checkpoints.of(job.info.name, attempt.number)
         resumption = lineage.resumption_of(attempt.attempt)
-        has_checkpoint = lineage.find(attempt.attempt) is not None
+        has_checkpoint = bool(lineage.list_of(attempt.attempt))
     return AttemptRow(
         number=attempt.number,
         attempt=attempt.attempt,

@@ -26,6 +26,7 @@ from trimast.master.views.jobs.attempts import (
     deciding_attempt,
     first_successes,
 )
+from trimast.master.views.jobs.checkpoints import CheckpointCopy, describe_copies
 from trimast.master.views.jobs.failure_groups import item_of
 from trimast.master.views.jobs.health import describe_skips, describe_wait, find_failure
 from trimast.master.views.jobs.report import started_at_ms
@@ -173,6 +174,7 @@ class InstanceRow(Struct, frozen=True):
         reason: Why its deciding attempt ended, or null.
         start_error: Why it has failed to start, or null if it has not, or if that is unknown.
         killed_at_ms: When a stop or a drain sends it SIGKILL, or null. Listings have null.
+        checkpoint: The copies of its checkpoint directory while it runs. Listings have null.
     """
 
     number: int
@@ -201,6 +203,7 @@ class InstanceRow(Struct, frozen=True):
     start_error: StartError | None = None
     parameters: dict[str, Parameter] = field(default_factory=dict)
     killed_at_ms: int | None = None
+    checkpoint: CheckpointCopy | None = None
 
 
 _QUEUED_ROW: Final = JobRow(
@@ -541,7 +544,7 @@ def job_details(
         attempts = attempt_rows(registry, job, range(number, number + 1))
     details = replace(
         brief_details(state, job, now_ms),
-        instances=[_complete_row(state, row) for row in open_instances(registry, job, only)],
+        instances=[_complete_row(state, job, row) for row in open_instances(registry, job, only)],
         failures=[_decided_row(registry, job, attempt) for attempt in failures],
         successes=[_decided_row(registry, job, attempt) for attempt in successes],
         attempts=list(attempts),
@@ -555,13 +558,15 @@ def job_details(
     return replace(details, omitted=_count_omitted(details))
 
 
-def _complete_row(state: LeaderState, row: InstanceRow) -> InstanceRow:
+def _complete_row(state: LeaderState, job: JobRecord, row: InstanceRow) -> InstanceRow:
     """Add what only the leader knows about a running instance."""
     task = state.registry.tasks.get(TaskKey(JOBS, row.task_id))
     if task is None or not row.agent_id:
         return row
     if (kill_ms := find_kill_time_ms(state, task)) is not None:
         row = replace(row, killed_at_ms=state.to_wall(kill_ms))
+    if job.info.run.checkpoint:
+        row = replace(row, checkpoint=describe_copies(state, task))
     return row
 
 

@@ -127,6 +127,11 @@ class RunningJobsStub:
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseReply.FromString,
                 _registered_method=True)
+        self.JoinRound = channel.unary_unary(
+                '/trimast.v1.RunningJobs/JoinRound',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundReply.FromString,
+                _registered_method=True)
 
 
 class RunningJobsServicer:
@@ -160,6 +165,13 @@ class RunningJobsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def JoinRound(self, request, context):
+        """Reports a step of copying a running checkpoint directory, and waits for the rest of the gang.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -182,6 +194,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.RenewLease,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseReply.SerializeToString,
+            ),
+            'JoinRound': grpc.unary_unary_rpc_method_handler(
+                    servicer.JoinRound,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -292,6 +309,33 @@ class RunningJobs:
             '/trimast.v1.RunningJobs/RenewLease',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def JoinRound(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/JoinRound',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -44,6 +44,8 @@ class RunningJobsStub:
     """Which of its checkpoints an agent must keep."""
     RenewLease: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.RenewLeaseRequest, _agent_link_pb2.RenewLeaseReply]
     """Extends the lease of an agent's tasks. It fails while the agent has an outage."""
+    JoinRound: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.JoinRoundRequest, _agent_link_pb2.JoinRoundReply]
+    """Reports a step of copying a running checkpoint directory, and waits for the rest of the gang."""
 
 class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -77,5 +79,13 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.RenewLeaseRequest, _abc.Awaitable[_agent_link_pb2.RenewLeaseReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.RenewLeaseReply]:
         """Extends the lease of an agent's tasks. It fails while the agent has an outage."""
+
+    @_abc_1.abstractmethod
+    def JoinRound(
+        self,
+        request: _agent_link_pb2.JoinRoundRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.JoinRoundRequest, _abc.Awaitable[_agent_link_pb2.JoinRoundReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.JoinRoundReply]:
+        """Reports a step of copying a running checkpoint directory, and waits for the rest of the gang."""
 
 def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

@@ -7,6 +7,7 @@ import shutil
 import stat
 import threading
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -23,7 +24,9 @@ from trimast.agent.checkpoints import archive, uploads
 from trimast.agent.checkpoints import retention as retention_module
 from trimast.agent.checkpoints.archive import CheckpointLost, check_unchanged
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
+from trimast.agent.checkpoints.listing import list_directory
 from trimast.agent.checkpoints.retention import CheckpointRetention, FindNeeds
+from trimast.agent.checkpoints.snapshot import DirectoryWatch, Snapshot
 from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.core.tasks.task import FullDisk
 from trimast.agent.sandbox.checksums import Checksums, Integrity
@@ -181,9 +184,8 @@ def test_a_holder_with_a_truncated_file_stops_offering_it(attempts: Attempts) ->
     (attempts.left / "weights").write_bytes(bytes(100_000))
     source = attempts.take()
     os.truncate(attempts.left / "weights", 5)
-    for error in (Unavailable, CheckpointLost):
-        with pytest.raises(error):
-            asyncio.run(attempts.copy_with_tls(source))
+    with pytest.raises(CheckpointLost):
+        asyncio.run(attempts.copy_with_tls(source))
     assert [path.name for path in attempts.root.glob("second/**/*")] == [".trash"]
 
 
@@ -257,7 +259,7 @@ def test_a_file_that_cannot_be_linked_is_copied(
 def test_what_cannot_be_restored_is_not_taken(
     attempts: Attempts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(archive, "ENTRIES_MAX", 0)
+    monkeypatch.setattr("trimast.agent.checkpoints.listing.ENTRIES_MAX", 0)
     with pytest.raises(OSError, match="more than 0 files"):
         attempts.take()
     monkeypatch.undo()
@@ -388,6 +390,59 @@ def test_a_checkpoint_with_a_file_from_the_time_of_a_full_disk_is_refused(tmp_pa
     (tmp_path / "state/part").touch()
     os.utime(tmp_path / "state/part", (100, 100))
     for before_or_after in (FullDisk(50, 99), FullDisk(102, 200)):
-        check_unchanged(tmp_path, "state", before_or_after)
+        check_unchanged(list_directory(tmp_path, "state"), before_or_after)
     with pytest.raises(OSError, match="disk was full"):
-        check_unchanged(tmp_path, "state", FullDisk(99, 101))
+        check_unchanged(list_directory(tmp_path, "state"), FullDisk(99, 101))
+
+
+def take_snapshot(attempts: Attempts, round_ms: int) -> CheckpointSource:
+    watch = DirectoryWatch(attempts.sandbox, PLAN.directory)
+    with closing(Snapshot(watch, StopFlag())) as snapshot:
+        snapshot.pin()
+        snapshot.confirm()
+        copy_id = replace(PLAN.id, fence=round_ms)
+        held = attempts.storage.take_snapshot(copy_id, "ann", snapshot, StopFlag())
+    return CheckpointSource(held.id, held.digest, held.size_bytes)
+
+
+@pytest.mark.parametrize("has_exited", [False, True])
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_only_changed_files_travel_unless_the_earlier_copy_is_damaged(
+    attempts: Attempts, monkeypatch: pytest.MonkeyPatch, has_exited: bool, is_damaged: bool
+) -> None:
+    (attempts.left / "base").write_bytes(b"b" * 1_000_000)
+    (attempts.left / "weights").write_bytes(b"1" * 100_000)
+    asyncio.run(attempts.copy_with_tls(take_snapshot(attempts, 1_000)))
+    if is_damaged:
+        max(attempts.root.glob("second/*/[0-9]*"), key=os.path.getsize).write_bytes(bytes(10**6))
+    with (attempts.left / "weights").open("r+b") as weights:
+        weights.write(b"2" * 100_000)
+    source = attempts.take() if has_exited else take_snapshot(attempts, 2_000)
+    sent: list[bytes] = []
+    read = attempts.storage.read
+
+    def read_and_count(*arguments):
+        for chunk in read(*arguments):
+            sent.append(chunk)
+            yield chunk
+
+    monkeypatch.setattr(attempts.storage, "read", read_and_count)
+    asyncio.run(attempts.copy_with_tls(source))
+
+    assert (sum(map(len, sent)) < 101_000) != is_damaged
+    attempts.restore(source, attempts.other_storage)
+    assert (attempts.restored / "base").read_bytes() == b"b" * 1_000_000
+    assert (attempts.restored / "weights").read_bytes() == b"2" * 100_000
+
+
+def test_a_copy_survives_a_rewrite_in_place_and_shares_its_unchanged_files(
+    attempts: Attempts,
+) -> None:
+    (attempts.left / "weights").write_bytes(b"1" * 100_000)
+    take_snapshot(attempts, 1_000)
+    source = take_snapshot(attempts, 2_000)
+    with (attempts.left / "weights").open("r+b") as weights:
+        weights.write(b"2")
+    attempts.restore(source, attempts.storage)
+    assert (attempts.restored / "weights").read_bytes() == b"1" * 100_000
+    assert max(attempts.root.glob("first/*/[0-9]*"), key=os.path.getsize).stat().st_nlink == 2

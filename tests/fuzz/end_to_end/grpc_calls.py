@@ -101,6 +101,9 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "RunningJobs/RenewLease": lambda _: agent_link_pb2.RenewLeaseRequest(
         agent_id="a1", launches=[agent_link_pb2.RenewLeaseRequest.Launch(task_id="job.0.0")]
     ),
+    "RunningJobs/JoinRound": lambda _: agent_link_pb2.JoinRoundRequest(
+        agent_id="a1", report=agent_link_pb2.RoundReport(step="ready")
+    ),
     "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
     "Content/Survey": lambda _: content_pb2.SurveyRequest(names=["0" * 64]),
 }

@@ -190,6 +190,9 @@ class LedCluster:
 
     # Frequent steps
 
+    holds_leases = True
+    """Whether the agents that connect from now on have this capability."""
+
     def agent_connects(
         self,
         agent_id: AgentId | None = AGENT,
@@ -200,7 +203,7 @@ class LedCluster:
         epoch_seen: int = 0,
     ) -> list[fx.LeaderEffect]:
         hello = agent_link.Hello(link_id, agent_id, info, inventory_digest(holding), epoch_seen)
-        hello = replace(hello, volume_roots=("/srv",))
+        hello = replace(hello, volume_roots=("/srv",), holds_leases=self.holds_leases)
         return self.feed(hello)
 
     def framework_subscribes(

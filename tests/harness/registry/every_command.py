@@ -47,6 +47,7 @@ from trimast.master.registry.checkpoints.rewinds import (
     RetryFromCheckpoint,
     RetryVersionFromCheckpoint,
 )
+from trimast.master.registry.checkpoints.rounds import MemberCopy, RecordCopyRound
 from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
@@ -147,7 +148,7 @@ from trimast.model.access import AuthorityRecord
 from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId, TaskKey
-from trimast.model.jobs.checkpoints import CheckpointId
+from trimast.model.jobs.checkpoints import CheckpointId, TakenCheckpoint
 from trimast.model.jobs.info import JOBS, TimeLimitChange
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.rules import Bounds
@@ -366,6 +367,9 @@ EVERY_COMMAND: Final[list[Command]] = [
         JOB, JobAction.RETRY, info=FULL_JOB, check_index=3, has_new_code=True, attempt=None
     ),
     UpdateCheckpointHolders(CheckpointId(JOB, 7, 0, 1, 9), (AGENT,), (AgentId("a2"),)),
+    RecordCopyRound(
+        5_000, (MemberCopy(CheckpointId(JOB, 7, 0, 1, 9), AGENT, TakenCheckpoint(b"d", 8)),), True
+    ),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
     AdoptPolicy(PolicyRecord((("jobs_max", 7), ("preempt", True)), (("jobs_max", "why"),)), b"key"),
     SetPolicy("credentials", Passwords(b"salt", (("ann", b"hash"),), ("ann",))),

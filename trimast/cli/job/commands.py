@@ -19,7 +19,7 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.report import advise_retry, describe_instances, describe_report
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import duration_ms, format_elapsed
-from trimast.net.client.responses import InstanceRow, JobDetails, JobReport, JobRow
+from trimast.net.client.responses import CheckpointCopy, InstanceRow, JobDetails, JobReport, JobRow
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
 from trimast.process.clock import wall_ms
 
@@ -430,6 +430,8 @@ def _print(shown: JobDetails, report: JobReport | None, fields: Row) -> None:
         _print_report(row, report)
     for instance in shown["instances"]:
         print(f"  {_describe_instance(row['name'], instance)}")
+        if copy := instance.get("checkpoint"):
+            print(printable(f"    checkpoint: {_describe_copy(copy)}"))
     omitted = shown.get("omitted", {})
     if shown["instances"] and "instances" in omitted:
         more = pluralize(omitted["instances"], "more unfinished instance")
@@ -485,6 +487,16 @@ def _describe_instance(job_name: str, instance: InstanceRow) -> str:
         line += f"  {printable(instance['item'])}"
     if (killed_at_ms := instance.get("killed_at_ms")) is not None:
         line += f"  ends within {format_elapsed(max(0, killed_at_ms - wall_ms()))}"
+    return line
+
+
+def _describe_copy(copy: CheckpointCopy) -> str:
+    if copy["copied_at_ms"] is None:
+        return f"no copy, because {copy['problem']}"
+    age = format_elapsed(max(0, wall_ms() - copy["copied_at_ms"]))
+    line = f"copied {age} ago, on {pluralize(copy['holders'], 'agent')}"
+    if copy["problem"]:
+        line += f"; no later copy, because {copy['problem']}"
     return line
 
 

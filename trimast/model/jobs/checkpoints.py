@@ -1,7 +1,8 @@
 """Checkpoints: a directory that is an output of one attempt, and an input of the next.
 
-A checkpoint never changes. The masters record where it is, and choose the one from which an
-attempt resumes. Its data goes from agent to agent, or through the job's result store.
+A checkpoint is taken after the exit of its attempt, or is a copy of the directory at one moment
+while the attempt runs. It never changes. The masters record where it is, and choose the one from
+which an attempt resumes. Its data goes from agent to agent, or through the job's result store.
 """
 
 from enum import StrEnum
@@ -12,6 +13,12 @@ from trimast.model.value import Value
 
 CHECKPOINT_VARIABLE: Final = "TRIMAST_CHECKPOINT"
 DIGEST_BYTES: Final = 32
+ROUND_WAIT_S: Final = 5.0
+"""How long the members of a gang wait for each other at a `RoundStep`."""
+LOST_AFTER_MINUTES: Final = 15
+"""The default of `lost_after`. It is enough for a reboot, or the repair of a network."""
+LOST_AFTER_COPY_MS: Final = 120_000
+"""This replaces that default once another agent has a copy from the running attempt."""
 
 
 class CheckpointId(Value):
@@ -19,7 +26,8 @@ class CheckpointId(Value):
 
     Attributes:
         job_index: The log index of the job's submission.
-        fence: The log index of the attempt's launch.
+        fence: The log index of the attempt's launch, or for a copy of a running directory, the
+            cluster time of its round. So agents hold and send both kinds in the same way.
     """
 
     job: JobName
@@ -94,6 +102,36 @@ class TakenCheckpoint(Value):
     changes_digest: bytes = b""
     changes_bytes: int = 0
     had_conflicts: bool = False
+
+
+class RoundStep(StrEnum):
+    """The steps in which the members of a gang, or one instance, copy their running directories.
+
+    Each member confirms after LISTED that its directory has not changed since it was listed. So all
+    copies show the moment at which the last member has reached that step.
+    """
+
+    READY = "ready"
+    LISTED = "listed"
+    COPIED = "copied"
+
+
+class RoundReport(Value):
+    """The report of a running attempt that it has reached a step.
+
+    Attributes:
+        id: That of its `CheckpointPlan`.
+        round_ms: The leader's response to READY.
+        has_changes: With READY, whether it needs a copy itself.
+        copy, is_quiet: With COPIED, its copy, and whether the directory had been still for a while.
+    """
+
+    id: CheckpointId
+    step: RoundStep
+    round_ms: int = 0
+    has_changes: bool = False
+    copy: TakenCheckpoint | None = None
+    is_quiet: bool = False
 
 
 class CheckpointNeed(StrEnum):

@@ -208,6 +208,12 @@ class Calls(TypedDict):
     done: int
     failed: int
 
+# trimast.master.views.jobs.checkpoints.CheckpointCopy
+class CheckpointCopy(TypedDict):
+    copied_at_ms: int | None
+    holders: int
+    problem: str
+
 # trimast.model.status.ClusterSummary
 class ClusterSummary(TypedDict):
     agents: AgentSummary
@@ -464,6 +470,7 @@ class InstanceRow(TypedDict):
     start_error: str | None
     parameters: dict[str, str | int | float | bool]
     killed_at_ms: NotRequired[int | None]
+    checkpoint: NotRequired[CheckpointCopy | None]
 
 # trimast.master.api.results.sandbox_routes.Isolation
 class Isolation(TypedDict):

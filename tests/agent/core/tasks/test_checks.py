@@ -180,6 +180,15 @@ def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:
     assert report.reason is StatusReason.MAX_COMPLETION_TIME_REACHED
 
 
+def test_frozen_time_does_not_count_toward_the_time_limit() -> None:
+    agent = agent_with(replace(task_info(), max_completion_ms=10_000))
+    agent.handle(ev.ProcessFrozen(KEY, FENCE, True, 0), 4_000)
+    assert of_type(agent.handle(ev.DeadlinePassed(), 50_000), TerminateProcess) == []
+    agent.handle(ev.ProcessFrozen(KEY, FENCE, False, 60_000), 64_000)
+    assert of_type(agent.handle(ev.DeadlinePassed(), 69_999), TerminateProcess) == []
+    assert of_type(agent.handle(ev.DeadlinePassed(), 70_000), TerminateProcess) != []
+
+
 def test_a_task_that_exits_in_time_has_finished() -> None:
     agent = agent_with(replace(task_info(), max_completion_ms=10_000))
     agent.handle(ev.ProcessExited(KEY, FENCE, 0, None), 9_000)

@@ -40,12 +40,12 @@ def test_a_limit_ends_with_its_drain() -> None:
     assert grace_periods(cluster.wait(50)) == [None]
 
 
-def drain_within(cluster, time_ms: int) -> list[LeaderEffect]:
+def drain_within(cluster, time_ms):
     deadline_ms = cluster.leader.state.clock_ms(cluster.now_ms) + time_ms
     return cluster.decide(DrainAgent(AGENT, cluster.registry.plan_drain(deadline_ms)))
 
 
-def find_time_left_ms(cluster) -> int:
+def find_time_left_ms(cluster):
     state = cluster.leader.state
     [row] = job_details(state, cluster.registry.jobs.records["job"]).instances
     return row.killed_at_ms - state.wall_ms(cluster.now_ms)

@@ -1,0 +1,242 @@
+"""Decides when to copy the checkpoint directory of each running task, and tells the leader.
+
+The leader then treats a copy like any other checkpoint, and has a second agent fetch it.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import structlog
+from msgspec import Struct
+from msgspec.structs import replace
+
+from trimast.agent.checkpoints.archive import Baseline, check_size, check_unchanged, list_stamps
+from trimast.agent.checkpoints.listing import Listing
+from trimast.agent.checkpoints.segments import StillChanging
+from trimast.agent.checkpoints.snapshot import DirectoryWatch, Snapshot
+from trimast.agent.checkpoints.storage import CheckpointStorage
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import FullDisk, Phase, Task
+from trimast.agent.sandbox.contents import Note, read_note
+from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.principal import current_user, working_for
+from trimast.model.ids import AgentId, LaunchId
+from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, RoundReport, RoundStep
+from trimast.model.strings import printable
+from trimast.process.fair_threads import FairThreads
+from trimast.process.fatal import start_critical_task
+
+log = structlog.get_logger()
+
+POLL_S: Final = 1.0
+QUIET_S: Final = 3.0
+"""A save usually has no longer pause between two of its files."""
+INTERVAL_S: Final = 20.0
+"""The shortest time from one copy to the next."""
+OVERDUE_S: Final = 30.0
+"""Changes that have waited this long for quiet are copied at any moment."""
+TRIES_PER_POLL: Final = 5
+IDLE_PER_BUSY: Final = 9
+"""So listings and copies take at most a tenth of the time."""
+THREADS_PER_USER: Final = 2
+NEVER_STILL: Final = "its files change faster than they can be copied; save less often"
+NO_ROUND: Final = "it waits for the leader, for a transfer, or for the rest of its gang"
+
+
+class CopierContext(Struct, frozen=True):
+    """What the copies of all tasks share.
+
+    Attributes:
+        join_round: See `MasterLink.join_round`.
+        find_limit: Returns the disk limit of a task in bytes, or None.
+        find_full_disk: Returns when the disk was full while a task ran, or None.
+    """
+
+    state: AgentState
+    storage: CheckpointStorage
+    sandboxes: Sandboxes
+    join_round: Callable[[AgentId, RoundReport], Awaitable[int]]
+    find_limit: Callable[[Task], int | None]
+    find_full_disk: Callable[[LaunchId], FullDisk | None]
+
+
+class Copiers:
+    """Gives each running task with a checkpoint directory its `_Copier`."""
+
+    def __init__(self, context: CopierContext) -> None:
+        self._context = context
+        self._threads = FairThreads("checkpoint-copy", THREADS_PER_USER, current_user=current_user)
+        self._running: dict[LaunchId, tuple[_Copier, asyncio.Task[None]]] = {}
+
+    def find_problem(self, launch: LaunchId) -> str:
+        """Return why the latest changes of a task have no copy, or ""."""
+        running = self._running.get(launch)
+        return "" if running is None else running[0].problem
+
+    async def keep_copying(self) -> None:
+        try:
+            while True:
+                await asyncio.sleep(POLL_S)
+                self._follow_tasks()
+        finally:
+            for _, work in self._running.values():
+                work.cancel()
+
+    def _follow_tasks(self) -> None:
+        state = self._context.state
+        wanted = {
+            LaunchId(task.key, task.fence): (task, task.metadata.checkpoint)
+            for task in state.tasks.values()
+            if task.metadata.checkpoint is not None and task.phase is Phase.RUNNING
+        }
+        for launch in self._running.keys() - wanted.keys():
+            _, work = self._running.pop(launch)
+            work.cancel()
+        for launch in wanted.keys() - self._running.keys():
+            assert state.agent_id is not None
+            sandbox = self._context.sandboxes.path(state.agent_id, *launch)
+            copier = _Copier(self._context, self._threads, *wanted[launch], sandbox)
+            with working_for(self._context.sandboxes.owner_at(sandbox)):
+                self._running[launch] = copier, start_critical_task(copier.run())
+
+
+class _Copier:
+    """Copies the directory of one task.
+
+    Attributes:
+        problem: Why changes are overdue for a copy, or "".
+    """
+
+    def __init__(
+        self,
+        context: CopierContext,
+        threads: FairThreads,
+        task: Task,
+        plan: CheckpointPlan,
+        sandbox: Path,
+    ) -> None:
+        self.problem = ""
+        self._context = context
+        self._threads = threads
+        self._task = task
+        self._plan = plan
+        self._is_gang = plan.is_taken_after_success
+        self._sandbox = sandbox
+        self._watch = DirectoryWatch(sandbox, plan.directory)
+        self._stop = StopFlag()
+        self._baseline: Baseline | None = None
+        self._copied: tuple[CheckpointId, Listing] | None = None
+        self._copied_s = -math.inf
+        self._unchanged_s = time.monotonic()
+        """The last time at which the directory is known to have been equal to its checkpoint."""
+        self._busy_s = 0.0
+
+    async def run(self) -> None:
+        while True:
+            self._busy_s = 0.0
+            try:
+                await self._poll()
+            except StillChanging:
+                self._report_delay(NEVER_STILL)
+            except OSError as error:
+                # The error may name a file, so only the owner's `job show` has it.
+                if not self.problem:
+                    log.warning("directory_not_copied", job=self._plan.id.job, errno=error.errno)
+                self.problem = printable(error.strerror or str(error))
+            await asyncio.sleep(max(POLL_S, IDLE_PER_BUSY * self._busy_s))
+
+    @property
+    def _is_overdue(self) -> bool:
+        return time.monotonic() >= self._unchanged_s + OVERDUE_S
+
+    def _report_delay(self, reason: str) -> None:
+        if self._is_overdue:
+            self.problem = reason
+
+    async def _poll(self) -> None:
+        has_changes, is_quiet = await self._work(self._examine)
+        if not has_changes:
+            self._unchanged_s = time.monotonic()
+            self.problem = ""
+        is_ready = (is_quiet or self._is_overdue) and self._task.kill is None
+        if not is_ready or time.monotonic() < self._copied_s + INTERVAL_S:
+            return
+        if not has_changes and not self._is_gang:  # Another member may need the round.
+            return
+        for tries_left in reversed(range(TRIES_PER_POLL if self._is_overdue else 1)):
+            try:
+                await self._join_round(has_changes=has_changes)
+            except StillChanging:
+                if not tries_left or self._is_gang or self._busy_s > POLL_S:
+                    raise
+            else:
+                return
+
+    def _examine(self) -> tuple[bool, bool]:
+        """Return whether the directory differs from its newest checkpoint, and whether it rests."""
+        listing = self._watch.refresh()
+        is_quiet = self._watch.measure_quiet_s() >= QUIET_S
+        if self._copied is not None:
+            copy_id, copied = self._copied
+            # A copy that the log has not recorded is deleted.
+            is_lost = self._context.storage.find(copy_id) is None
+            return is_lost or listing.entries != copied.entries, is_quiet
+        if self._baseline is None:
+            self._baseline = read_note(self._sandbox, Note.CHECKPOINT, Baseline) or Baseline({})
+        return list_stamps(listing) != self._baseline.stamps, is_quiet
+
+    async def _join_round(self, *, has_changes: bool) -> None:
+        context = self._context
+        ready = RoundReport(self._plan.id, RoundStep.READY, has_changes=has_changes)
+        round_ms = await self._send(ready)
+        if not round_ms:
+            self._report_delay(NO_ROUND)
+            return
+        began_s = time.monotonic()
+        copy_id = replace(self._plan.id, fence=round_ms)
+        with closing(Snapshot(self._watch, self._stop)) as snapshot:
+            await self._work(snapshot.pin)
+            is_quiet = self._watch.measure_quiet_s() >= QUIET_S
+            listed = RoundReport(self._plan.id, RoundStep.LISTED, round_ms)
+            if self._is_gang and not await self._send(listed):
+                self._report_delay(NO_ROUND)
+                return
+            bytes_max = context.find_limit(self._task)
+            full_disk = context.find_full_disk(LaunchId(self._task.key, self._task.fence))
+            await self._work(partial(_confirm, snapshot, bytes_max, full_disk))
+            owner = context.sandboxes.owner_at(self._sandbox)
+            take = partial(context.storage.take_snapshot, copy_id, owner, snapshot, self._stop)
+            held = await self._work(take)
+        copied = replace(listed, step=RoundStep.COPIED, copy=held.report(), is_quiet=is_quiet)
+        self._copied_s = began_s
+        if await self._send(copied):
+            self._copied = copy_id, snapshot.listing
+            self._unchanged_s = began_s
+            self.problem = ""
+
+    async def _send(self, report: RoundReport) -> int:
+        assert self._context.state.agent_id is not None
+        return await self._context.join_round(self._context.state.agent_id, report)
+
+    async def _work[T](self, work: Callable[[], T]) -> T:
+        def measure() -> T:
+            began_s = time.monotonic()
+            try:
+                return work()
+            finally:
+                self._busy_s += time.monotonic() - began_s
+
+        return await run_stoppable(self._threads, self._stop, measure)
+
+
+def _confirm(snapshot: Snapshot, bytes_max: int | None, full_disk: FullDisk | None) -> None:
+    snapshot.confirm()
+    check_size(snapshot.listing, bytes_max)
+    check_unchanged(snapshot.listing, full_disk)
