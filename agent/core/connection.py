@@ -46,6 +46,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         shares_account=state.rules.shares_account,
         served_users=state.rules.served_users,
         volume_roots=state.rules.volume_roots,
+        holds_leases=True,
         moved_from=state.rules.moved_from,
         job_volumes=tuple(volume_id for volume_id, exists in volumes.items() if exists),
         broken_gpus=state.broken_gpus,

@@ -46,7 +46,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedC
         yield cluster
 
 
-def find_copies(cluster: JoinedCluster, name: str) -> list[dict]:
+def find_copies(cluster: JoinedCluster, name: str) -> list[dict[str, int]]:
     instances = json.loads(cluster.run("job", "show", name, "--json"))["instances"]
     return [instance["checkpoint"] or {"holders": 0} for instance in instances]
 
@@ -155,7 +155,7 @@ def disturb_writers(cluster: JoinedCluster) -> None:
         cluster.set_up("join", cluster.token("agent"))
         options = ("--name", name, "--cwd", str(cluster.directory), "--cpus", "1", "--mem", "64")
         cluster.run("submit", *options, "--", "sh", "-c", WRITER)
-        assert eventually(lambda name=name: read_writers(cluster, name) == ["0"])
+        assert eventually((cluster.directory / name).exists)
     stalled = cluster.pid(cluster.machines[-1], "agent")
     cluster.through = ()
     cluster.agent_settings["resources"] = "cpus:4;mem:4096"

@@ -347,7 +347,7 @@ class Hello(Value):
         health_error: See `Health`.
         shares_account: Whether it takes only the work of administrators and of `served_users`.
         copies_results: Whether it knows `CopyResults`, and the other holders of an input.
-        holds_leases: Whether it obeys `RunTask.needs_lease`.
+        holds_leases: Whether it obeys `RunTask.needs_lease`, and copies running checkpoints.
     """
 
     link_id: LinkId

@@ -75,7 +75,6 @@ class Rule:
 
 
 CAPABILITIES: Final = {
-    "holds_leases": _RELEASE_2_1,
     "keeps_checkpoints": _RELEASE_1_2,
     "merges_checkpoints": _RELEASE_2_0,
     "sets_time_limits": _RELEASE_2_0,

@@ -33,7 +33,7 @@ from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.services.targets import needs_restart
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
-from trimast.model.jobs.checkpoints import LOST_AFTER_COPY_MS, LOST_AFTER_MINUTES
+from trimast.model.jobs.checkpoints import DEFAULT_LOST_AFTER_MS, LOST_AFTER_COPY_MS
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 
@@ -328,7 +328,7 @@ def _find_patience_ms(registry: RegistryState, job: JobRecord, task: TaskRecord)
     instance = registry.jobs.instance(job.info.name, task.instance_id.number)
     if instance is not None and instance.stopping is StopReason.MOVED:
         return MOVED_PATIENCE_MS if patience_ms is None else min(patience_ms, MOVED_PATIENCE_MS)
-    if patience_ms == LOST_AFTER_MINUTES * 60_000 and has_copy_elsewhere(registry, task):
+    if patience_ms == DEFAULT_LOST_AFTER_MS and has_copy_elsewhere(registry, task):
         return LOST_AFTER_COPY_MS
     return patience_ms
 

@@ -29,6 +29,159 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class JoinRoundRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    REPORT_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    @_builtins.property
+    def report(self) -> Global___RoundReport: ...
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        report: Global___RoundReport | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "report", b"report"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___JoinRoundRequest: _TypeAlias = JoinRoundRequest  # noqa: Y015
+
+@_typing.final
+class RoundReport(_message.Message):
+    """See trimast/model/jobs/checkpoints.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    ROUND_MS_FIELD_NUMBER: _builtins.int
+    HAS_CHANGES_FIELD_NUMBER: _builtins.int
+    COPY_FIELD_NUMBER: _builtins.int
+    IS_QUIET_FIELD_NUMBER: _builtins.int
+    step: _builtins.str
+    """A value of RoundStep."""
+    round_ms: _builtins.int
+    has_changes: _builtins.bool
+    is_quiet: _builtins.bool
+    @_builtins.property
+    def id(self) -> Global___CheckpointId: ...
+    @_builtins.property
+    def copy(self) -> _status_pb2.StatusUpdate.TakenCheckpoint: ...
+    def __init__(
+        self,
+        *,
+        id: Global___CheckpointId | None = ...,
+        step: _builtins.str = ...,
+        round_ms: _builtins.int = ...,
+        has_changes: _builtins.bool = ...,
+        copy: _status_pb2.StatusUpdate.TakenCheckpoint | None = ...,
+        is_quiet: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "id", b"id"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "has_changes", b"has_changes", "id", b"id", "is_quiet", b"is_quiet", "round_ms", b"round_ms", "step", b"step"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RoundReport: _TypeAlias = RoundReport  # noqa: Y015
+
+@_typing.final
+class JoinRoundReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROUND_MS_FIELD_NUMBER: _builtins.int
+    round_ms: _builtins.int
+    """The cluster time that names the round, or 0 if the agent must begin again."""
+    def __init__(
+        self,
+        *,
+        round_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["round_ms", b"round_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___JoinRoundReply: _TypeAlias = JoinRoundReply  # noqa: Y015
+
+@_typing.final
+class RenewLeaseRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Launch(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        TASK_ID_FIELD_NUMBER: _builtins.int
+        FENCE_FIELD_NUMBER: _builtins.int
+        task_id: _builtins.str
+        fence: _builtins.int
+        def __init__(
+            self,
+            *,
+            task_id: _builtins.str = ...,
+            fence: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "task_id", b"task_id"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    LAUNCHES_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    @_builtins.property
+    def launches(self) -> _containers.RepeatedCompositeFieldContainer[Global___RenewLeaseRequest.Launch]:
+        """At most 1,000."""
+
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        launches: _abc.Iterable[Global___RenewLeaseRequest.Launch] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "launches", b"launches"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewLeaseRequest: _TypeAlias = RenewLeaseRequest  # noqa: Y015
+
+@_typing.final
+class RenewLeaseReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COUNTS_FIELD_NUMBER: _builtins.int
+    LEASE_MS_FIELD_NUMBER: _builtins.int
+    lease_ms: _builtins.int
+    """The duration of the lease, from when the request was sent."""
+    @_builtins.property
+    def counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
+        """One for each launch. An attempt that no longer counts must be killed without thawing it."""
+
+    def __init__(
+        self,
+        *,
+        counts: _abc.Iterable[_builtins.bool] | None = ...,
+        lease_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["counts", b"counts", "lease_ms", b"lease_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewLeaseReply: _TypeAlias = RenewLeaseReply  # noqa: Y015
+
+@_typing.final
 class FindCheckpointsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -498,6 +651,7 @@ class Hello(_message.Message):
     MERGES_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     SETS_TIME_LIMITS_FIELD_NUMBER: _builtins.int
     SHARES_GPUS_FIELD_NUMBER: _builtins.int
+    HOLDS_LEASES_FIELD_NUMBER: _builtins.int
     SHARES_ACCOUNT_FIELD_NUMBER: _builtins.int
     SERVED_USERS_FIELD_NUMBER: _builtins.int
     COPIES_RESULTS_FIELD_NUMBER: _builtins.int
@@ -530,6 +684,8 @@ class Hello(_message.Message):
     merges_checkpoints: _builtins.bool
     sets_time_limits: _builtins.bool
     shares_gpus: _builtins.bool
+    holds_leases: _builtins.bool
+    """It obeys LaunchTemplate.needs_lease, and copies running checkpoint directories."""
     shares_account: _builtins.bool
     """It runs all tasks under its own account, and so serves only administrators and these users."""
     copies_results: _builtins.bool
@@ -575,13 +731,14 @@ class Hello(_message.Message):
         merges_checkpoints: _builtins.bool = ...,
         sets_time_limits: _builtins.bool = ...,
         shares_gpus: _builtins.bool = ...,
+        holds_leases: _builtins.bool = ...,
         shares_account: _builtins.bool = ...,
         served_users: _abc.Iterable[_builtins.str] | None = ...,
         copies_results: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -999,6 +1156,7 @@ class LaunchTemplate(_message.Message):
     FRAMEWORK_FIELD_NUMBER: _builtins.int
     GROUP_SIZE_FIELD_NUMBER: _builtins.int
     GPU_SLOT_FIELD_NUMBER: _builtins.int
+    NEEDS_LEASE_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     user: _builtins.str
     role: _builtins.str
@@ -1007,6 +1165,8 @@ class LaunchTemplate(_message.Message):
     group_size: _builtins.int
     gpu_slot: _builtins.int
     """Tasks with a share of a GPU and the same slot get the same device. 0 for all other tasks."""
+    needs_lease: _builtins.bool
+    """The task may run only while the leader renews its lease."""
     @_builtins.property
     def task(self) -> _task_pb2.Task:
         """The fields that Launch has are empty."""
@@ -1028,10 +1188,11 @@ class LaunchTemplate(_message.Message):
         framework: _task_pb2.Framework | None = ...,
         group_size: _builtins.int = ...,
         gpu_slot: _builtins.int = ...,
+        needs_lease: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework", "task", b"task"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends_with_agent", b"ends_with_agent", "framework", b"framework", "framework_id", b"framework_id", "gpu_slot", b"gpu_slot", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends_with_agent", b"ends_with_agent", "framework", b"framework", "framework_id", b"framework_id", "gpu_slot", b"gpu_slot", "group_size", b"group_size", "inputs", b"inputs", "needs_lease", b"needs_lease", "owner", b"owner", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2125,6 +2286,7 @@ class TaskSample(_message.Message):
     CALLS_FAILED_FIELD_NUMBER: _builtins.int
     CPU_MILLI_FIELD_NUMBER: _builtins.int
     IS_STARVED_FIELD_NUMBER: _builtins.int
+    COPY_PROBLEM_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     calls_done: _builtins.int
     calls_failed: _builtins.int
@@ -2132,6 +2294,8 @@ class TaskSample(_message.Message):
     """The recent CPU use of a task of a service, in thousandths of a core."""
     is_starved: _builtins.bool
     """It has recently waited for a CPU for much of the time."""
+    copy_problem: _builtins.str
+    """Why the latest changes in its checkpoint directory have no copy."""
     def __init__(
         self,
         *,
@@ -2140,10 +2304,11 @@ class TaskSample(_message.Message):
         calls_failed: _builtins.int = ...,
         cpu_milli: _builtins.int | None = ...,
         is_starved: _builtins.bool = ...,
+        copy_problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "cpu_milli", b"cpu_milli"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_milli", b"cpu_milli", "is_starved", b"is_starved", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "calls_done", b"calls_done", "calls_failed", b"calls_failed", "copy_problem", b"copy_problem", "cpu_milli", b"cpu_milli", "is_starved", b"is_starved", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__cpu_milli: _TypeAlias = _typing.Literal["cpu_milli"]  # noqa: Y015
     _WhichOneofArgType__cpu_milli: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli"]  # noqa: Y015

@@ -106,7 +106,7 @@ def test_each_copy_is_a_state_that_the_directory_had_meanwhile(
     monkeypatch.setattr(snapshot_module, "PINNED_MAX", random.choice([2, 128]))
     scene = Scene(tmp_path)
     every_kind = ["append", "rename", "delete", "rewrite", "truncate", "database"]
-    copies = []
+    copies: list[tuple[object, list[dict[str, bytes]]]] = []
     while len(copies) < 8:
         kinds = random.choice([every_kind, ["append"], ["append", "database"], ["rewrite"]])
         rate = random.choice([0.01, 0.03, 0.2])

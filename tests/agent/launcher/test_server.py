@@ -33,6 +33,7 @@ def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
         "type": "Greeting",
         "version": 1,
         "build": "",
+        "holds_leases": True,
         "pid": rig.process.pid,
         "can_close_devices": False,
         "damage": [],

@@ -27,6 +27,7 @@ FULL_HELLO: Final = Hello(
     broken_gpus=(BrokenGpu("0", "too hot"),),
     volume_roots=("/srv",),
     moved_from="first",
+    holds_leases=True,
     cluster_uuid="blue",
     job_volumes=("data+0+7+ann",),
     stall="its disk hangs",

@@ -15,8 +15,8 @@ CHECKPOINT_VARIABLE: Final = "TRIMAST_CHECKPOINT"
 DIGEST_BYTES: Final = 32
 ROUND_WAIT_S: Final = 5.0
 """How long the members of a gang wait for each other at a `RoundStep`."""
-LOST_AFTER_MINUTES: Final = 15
-"""The default of `lost_after`. It is enough for a reboot, or the repair of a network."""
+DEFAULT_LOST_AFTER_MS: Final = 900_000
+"""The default of `lost_after` in `JobSpec`. It is enough for a reboot."""
 LOST_AFTER_COPY_MS: Final = 120_000
 """This replaces that default once another agent has a copy from the running attempt."""
 

@@ -17,7 +17,6 @@ from msgspec import Meta
 from trimast.model.command import SCHEMES, URIS_MAX
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
-from trimast.model.jobs.checkpoints import LOST_AFTER_MINUTES
 from trimast.model.jobs.choices import (
     CALLS_MAX,
     COUNT_MAX,
@@ -575,11 +574,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         DurationOrNever,
         doc(
             "Time after which instances on an unresponsive agent are replaced, or `never`.",
-            default_with={
-                "service": "13s",
-                "checkpoint": f"{LOST_AFTER_MINUTES}m",
-                "at_most_once": "never",
-            },
+            default_with={"service": "13s", "checkpoint": "15m", "at_most_once": "never"},
         ),
     ] = "28s"
     at_most_once: Annotated[

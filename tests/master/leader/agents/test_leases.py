@@ -36,7 +36,7 @@ FIRST = TaskId("job.0.0")
         ({"cwd": "/data", "lost_after": "never"}, False),
     ],
 )
-def test_only_jobs_that_may_get_two_writers_need_a_lease(fields: dict, is_leased: bool) -> None:
+def test_only_jobs_that_may_get_two_writers_need_a_lease(fields, is_leased: bool) -> None:
     assert needs_lease(job_from_fields({"name": "j", "command": ["true"], **fields})) is is_leased
 
 

@@ -55,6 +55,7 @@ def test_a_job_resumes_after_two_minutes_from_the_newest_copy_that_has_travelled
         save(training, travels=False)
     training.copy_orders.clear()
     [row] = job_details(training.leader.state, training.job()).instances
+    assert row.checkpoint is not None
     assert row.checkpoint.copied_at_ms == training.leader.state.to_wall(travelled.fence)
     assert row.checkpoint.holders == 2
     training.cut_power(A1)

@@ -47,10 +47,19 @@ def test_instances_start_together_again_though_they_noticed_the_loss_before_the_
     assert alive(cluster) == ["job.0.1", "job.1.1"]
 
 
-@pytest.mark.parametrize("why", [StopReason.MOVED, StopReason.RESTARTED])
-def test_a_stopped_instance_is_replaced_but_not_sooner_than_others(why: StopReason) -> None:
+@pytest.mark.parametrize("lost_after", ["1h", "never"])
+def test_a_move_waits_only_for_a_reconnection(lost_after: str) -> None:
+    cluster = with_a_dead_machine(lost_after=lost_after)
+    cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED))
+    cluster.wait(5_000)
+    assert alive(cluster) == []
+    cluster.wait(8_000)
+    assert alive(cluster) == ["job.0.1"]
+
+
+def test_a_stopped_instance_is_replaced_but_not_sooner_than_others() -> None:
     cluster = with_a_dead_machine()
-    cluster.decide(StopInstances(JOB, (0,), why))
+    cluster.decide(StopInstances(JOB, (0,), StopReason.RESTARTED))
     cluster.wait(LOST_MS // 2)
     assert alive(cluster) == []
     cluster.wait(LOST_MS // 2)

@@ -132,7 +132,7 @@ def wall_ms_in(cluster: JobCluster, delay_ms: int) -> int:
 
 
 def test_an_agent_takes_what_ends_in_time_and_then_drains(cluster: JobCluster) -> None:
-    cluster.decide(PlanDrain(AGENT, wall_ms_in(cluster, 120_000), deadline_ms=5_000))
+    cluster.decide(PlanDrain(AGENT, wall_ms_in(cluster, 120_000), deadline_ms=35_000))
     cluster.set_clock(3_600_000)
     cluster.elect()
     cluster.connect(AGENT, WITH_GPUS)
