@@ -28,7 +28,13 @@ from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import current_user, working_for
 from trimast.model.ids import AgentId, LaunchId
-from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, RoundReport, RoundStep
+from trimast.model.jobs.checkpoints import (
+    CheckpointId,
+    CheckpointPlan,
+    RoundReport,
+    RoundStep,
+    copy_fence,
+)
 from trimast.model.strings import printable
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
@@ -200,7 +206,7 @@ class _Copier:
             self._report_delay(NO_ROUND)
             return
         began_s = time.monotonic()
-        copy_id = replace(self._plan.id, fence=round_ms)
+        copy_id = replace(self._plan.id, fence=copy_fence(round_ms))
         with closing(Snapshot(self._watch, self._stop)) as snapshot:
             await self._work(snapshot.pin)
             is_quiet = self._watch.measure_quiet_s() >= QUIET_S

@@ -16,7 +16,13 @@ from trimast.master.leader.events import RoundCompleted
 from trimast.master.registry.checkpoints.rounds import MemberCopy, RecordCopyRound
 from trimast.master.server.leadership import ActiveLeader
 from trimast.model.ids import JOBS, AgentId, JobName, TaskKey
-from trimast.model.jobs.checkpoints import ROUND_WAIT_S, CheckpointId, RoundReport, RoundStep
+from trimast.model.jobs.checkpoints import (
+    ROUND_WAIT_S,
+    CheckpointId,
+    RoundReport,
+    RoundStep,
+    copy_fence,
+)
 from trimast.model.jobs.info import task_id_of
 
 SWEPT_MAX: Final = 2
@@ -68,7 +74,9 @@ class CopyRounds:
     def is_pending(self, copy_id: CheckpointId) -> bool:
         """Return whether a copy may still be recorded, so that its agent must keep it."""
         latest = self._begun.get(self._team_of(copy_id))
-        return latest is not None and latest.round_ms == copy_id.fence and self._runs(latest)
+        if latest is None or copy_fence(latest.round_ms) != copy_id.fence:
+            return False
+        return self._runs(latest)
 
     async def join(self, agent_id: AgentId, report: RoundReport) -> int:
         """Return the time of the round if the member may go on, and otherwise 0."""

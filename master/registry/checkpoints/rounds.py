@@ -10,7 +10,7 @@ from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JOBS, AgentId, TaskKey
-from trimast.model.jobs.checkpoints import CheckpointId, TakenCheckpoint
+from trimast.model.jobs.checkpoints import CheckpointId, TakenCheckpoint, copy_fence
 from trimast.model.jobs.info import task_id_of
 from trimast.model.refusal import RefusalReason
 from trimast.model.releases import Rule
@@ -43,7 +43,7 @@ class RecordCopyRound(Command):
                 return refused(RefusalReason.NOTHING_TO_DO, "the attempt has ended")
             lineage = table.of(member.id.job, member.id.number)
             copy = Checkpoint.from_report(
-                member.id.attempt, self.round_ms, member.agent_id, member.copy
+                member.id.attempt, copy_fence(self.round_ms), member.agent_id, member.copy
             )
             copy = replace(copy, copied_ms=self.round_ms, is_hurried=self.is_hurried)
             if any(kept.moment >= copy.moment for kept in lineage.checkpoints):

@@ -27,7 +27,7 @@ class CheckpointId(Value):
     Attributes:
         job_index: The log index of the job's submission.
         fence: The log index of the attempt's launch, or for a copy of a running directory, the
-            cluster time of its round. So agents hold and send both kinds in the same way.
+            result of `copy_fence`. So agents hold and send both kinds in the same way.
     """
 
     job: JobName
@@ -152,6 +152,11 @@ class CopyOutcome(StrEnum):
     """Another try, or another agent, may succeed."""
     LOST = "lost"
     """Every holder has responded, and none has an intact copy."""
+
+
+def copy_fence(round_ms: int) -> int:
+    """Return the fence of the copies of a round. No log index reaches it, even after a restore."""
+    return 2**61 + round_ms
 
 
 def checkpoint_prefix(attempt_prefix: str) -> str:

@@ -13,7 +13,14 @@ from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.server import copy_rounds
 from trimast.master.server.copy_rounds import CopyRounds
 from trimast.master.views.jobs.rows import job_details
-from trimast.model.jobs.checkpoints import CheckpointId, RoundReport, RoundStep, TakenCheckpoint
+from trimast.model.jobs.checkpoints import (
+    CheckpointId,
+    RoundReport,
+    RoundStep,
+    TakenCheckpoint,
+    copy_fence,
+)
+from trimast.replication.recovery.restored_directory import base_beyond
 
 
 def save(training: Training, *, is_hurried: bool = False, travels: bool = True) -> CheckpointId:
@@ -23,13 +30,13 @@ def save(training: Training, *, is_hurried: bool = False, travels: bool = True) 
     members = []
     for agent_id, task_id in training.list_tasks():
         plan_id = training.plan_of(task_id).id
-        copy_id = replace(plan_id, fence=round_ms)
+        copy_id = replace(plan_id, fence=copy_fence(round_ms))
         training.places[copy_id] = {agent_id}
         members.append(MemberCopy(plan_id, agent_id, TakenCheckpoint(repr(copy_id).encode(), 1)))
     training.feed(RoundCompleted(RecordCopyRound(round_ms, tuple(members), is_hurried)))
     if travels:
         training.work(4)
-    return replace(members[0].id, number=0, fence=round_ms)
+    return replace(members[0].id, number=0, fence=copy_fence(round_ms))
 
 
 def list_kept(training: Training) -> list[int]:
@@ -56,7 +63,9 @@ def test_a_job_resumes_after_two_minutes_from_the_newest_copy_that_has_travelled
     training.copy_orders.clear()
     [row] = job_details(training.leader.state, training.job()).instances
     assert row.checkpoint is not None
-    assert row.checkpoint.copied_at_ms == training.leader.state.to_wall(travelled.fence)
+    assert row.checkpoint.copied_at_ms == training.leader.state.to_wall(
+        travelled.fence - copy_fence(0)
+    )
     assert row.checkpoint.holders == 2
     training.cut_power(A1)
     training.work(110)
@@ -118,7 +127,7 @@ def test_a_copy_from_an_attempt_that_was_given_up_is_refused() -> None:
     training.disconnect(A1)
     training.work(5)
     late = MemberCopy(training.plan_of("job.0.0").id, A1, TakenCheckpoint(b"late", 1))
-    training.feed(RoundCompleted(RecordCopyRound(copy.fence + 5_000, (late,))))
+    training.feed(RoundCompleted(RecordCopyRound(training.registry.clock_ms, (late,))))
     assert list_kept(training) == [copy.fence]
 
 
@@ -160,10 +169,18 @@ def test_a_round_counts_only_if_each_member_has_reached_each_step(
             round_ms = await rounds.join(A1, report)
             if not round_ms:
                 return
-            assert rounds.is_pending(replace(plan_id, fence=round_ms))
+            assert rounds.is_pending(replace(plan_id, fence=copy_fence(round_ms)))
 
     async def run_round() -> None:
         await asyncio.gather(take_part(0), take_part(1))
 
     asyncio.run(run_round())
     assert len(list_kept(training)) == (missed is None)
+
+
+def test_a_restore_does_not_keep_later_copies_forever() -> None:
+    training = Training(A1)
+    base = base_beyond(0, 0, 0, now_ms=4_000_000_000_000)
+    training.registry.restore = replace(training.registry.restore, gaps=((100, base.index),))
+    copies = [save(training) for _ in range(3)]
+    assert set(training.needs_on(A1)) == set(copies[1:])
