@@ -526,7 +526,9 @@ class LauncherContainerizer:
                 identity = (report.pid, report.start_ticks, report.boot_id)
                 held.order = watch_order(run, *identity, held.order.directory)
             self._submit(run, started_event(run, report))
-        if is_running and report.paused != held.is_paused:
+        # Otherwise a stop would have podman resume a container that has lost its lease.
+        is_own_pause = is_running and not self._containers.is_paused_by_podman(run)
+        if is_own_pause and report.paused != held.is_paused:
             held.is_paused = report.paused
             self._submit(run, ProcessPaused(*run, held.is_paused))
         if not is_running:

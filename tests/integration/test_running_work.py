@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import chdir, closing
 from itertools import groupby
 from pathlib import Path
 
@@ -185,3 +185,37 @@ def disturb_writers(cluster: JoinedCluster) -> None:
 def test_no_cut_stall_or_failover_lets_two_attempts_write_at_once(cluster: JoinedCluster) -> None:
     with behind_firewall([]) as network:
         network.submit(disturb_writers, cluster).result()
+
+
+def test_a_slurm_script_that_requeues_itself_continues_without_a_retry(
+    cluster: JoinedCluster,
+) -> None:
+    cluster.set_up("init", "--cluster", "prod")
+    cluster.set_up("join", cluster.token("agent"))
+    project = cluster.make_project_directory()
+    (project / "fit.slurm").write_text(
+        "#!/bin/bash\n#SBATCH --time=1 --signal=B:USR1@58 --mem=64\n"
+        '[ "$(cat ckpt/count)" != xx ] || { echo finished at 2; exit; }\n'
+        "trap 'printf x >>ckpt/count; scontrol requeue $SLURM_JOB_ID' USR1\n"
+        "while :; do sleep 0.1; done\n"
+    )
+    with chdir(project):
+        cluster.run("submit", "--name", "fit", "--checkpoint", "ckpt", "fit.slurm")
+    assert_resumed(cluster, "fit")
+    attempts = json.loads(cluster.run("job", "attempts", "fit", "--json"))
+    assert [attempt["reason"] for attempt in attempts] == ["requeued", "requeued", "exited"]
+
+
+def test_a_drain_ends_a_task_that_ignores_its_signal(cluster: JoinedCluster) -> None:
+    cluster.set_up("init", "--cluster", "prod")
+    cluster.set_up("join", cluster.token("agent"))
+    script = "trap '' TERM; touch $0; sleep 3600"
+    started = cluster.directory / "started"
+    options = ("--name", "deaf", "--kill-grace", "365d")
+    with cluster.begin("submit", *options, "--", "sh", "-c", script, str(started)) as submission:
+        assert "365d is shortened to 15m" in submission.communicate()[1]
+    assert eventually(started.exists)
+    [agent] = json.loads(cluster.run("agents", "--json"))
+    cluster.run("agent", "drain", agent["id"], "--deadline", "1h")
+    assert "ends within" in cluster.run("job", "show", "deaf")
+    cluster.run("agent", "drain", agent["id"], "--deadline", "2s", "--wait", timeout_s=300)

@@ -125,7 +125,7 @@ def on_probe_due(
     check = _check_of(watch, purpose)
     assert check is not None
     assert state.agent_id is not None
-    if task.is_paused:
+    if task.is_paused or task.is_frozen:
         # A paused task cannot respond.
         state.timers.set(Timer(TIMER_OF[purpose], task.key), now_ms + check.interval_ms)
         return []

@@ -92,6 +92,7 @@ class ContainerNode:
         image: str = "",
         terminal: tuple[int, int] | None = None,
         ports: tuple[PortMapping, ...] = (),
+        needs_lease: bool = False,
         **command: Any,
     ) -> None:
         network = Network.BRIDGE if ports else Network.NONE
@@ -101,7 +102,7 @@ class ContainerNode:
             command=CommandInfo(line, **command),
             container=ContainerInfo(image=asked, terminal=terminal, port_mappings=ports),
         )
-        self.processes.start(StartProcess(AGENT, key, 7, task, ""))
+        self.processes.start(StartProcess(AGENT, key, 7, task, "", needs_lease=needs_lease))
 
     def find(self, key: TaskKey = KEY) -> None:
         self.processes.find(FindProcess(AGENT, key, 7))
