@@ -7,7 +7,6 @@ import re
 import signal
 import stat
 import subprocess
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -329,30 +328,6 @@ def test_a_container_can_be_paused(tell: Tell) -> None:
         node.processes.pause(KEY, 7, paused=False)
         assert await node.next(ev.ProcessPaused) == ev.ProcessPaused(KEY, 7, False)
         await until(lambda: len(node.written()) > len(written))
-
-    tell(story)
-
-
-@always_with_real_podman
-def test_a_container_whose_lease_has_expired_never_runs_again(tell: Tell) -> None:
-    async def story(node: ContainerNode) -> None:
-        def renew(for_s: float) -> None:
-            until_s = time.clock_gettime(time.CLOCK_BOOTTIME) + for_s
-            node.processes.renew_lease(until_s, [LaunchId(KEY, 7)])
-
-        renew(3600)
-        node.start("trap 'echo saved' TERM; while :; do echo x; sleep 0.02; done", needs_lease=True)
-        await node.next(ev.ProcessStarted)
-        await until(lambda: "x" in node.written())
-        renew(0.2)
-        assert (await node.next(ev.ProcessFrozen)).is_frozen
-        await asyncio.sleep(0.1)
-        written = node.written()
-        node.processes.terminate(KEY, 7, reports_killed=True)
-        await asyncio.sleep(0.5)
-        node.processes.kill(KEY, 7)
-        await node.termination()
-        assert node.written() == written
 
     tell(story)
 

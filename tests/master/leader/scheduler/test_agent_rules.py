@@ -151,6 +151,8 @@ def test_an_agent_takes_what_ends_in_time_and_then_drains(cluster: JobCluster) -
     assert agent.planned_drain is None
     assert not cluster.killed
     cluster.wait(5_000)
+    assert cluster.killed == {"web.0.0"}  # Its grace period is the longer one.
+    cluster.wait(30_000)
     assert cluster.killed == set(cluster.all_running)
 
 
