@@ -29,8 +29,8 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_removed,
     on_tasks_retired,
 )
-from trimast.master.leader.holders.results import on_copies_decided
 from trimast.master.leader.grace_periods import kill_tasks
+from trimast.master.leader.holders.results import on_copies_decided
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.handover import on_handover_decided
 from trimast.master.leader.jobs.reports import on_instance_reports_decided

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.effects import SendOrder
-from trimast.master.leader.results.inputs import with_first_holders
 from trimast.master.leader.grace_periods import limit_grace
 from trimast.master.leader.jobs.leases import holds_lease
+from trimast.master.leader.results.inputs import with_first_holders
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.secrets import find_secret, validate_use
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
