@@ -13,6 +13,7 @@ from trimast.agent.assembly.execution import Execution
 from trimast.agent.assembly.http_servers import HttpServers
 from trimast.agent.assembly.storage import Storage
 from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.checkpoints.copier import CopierContext, Copiers
 from trimast.agent.config import CLEANUP, AgentConfig
 from trimast.agent.core import events as ev
 from trimast.agent.core.connection import describe_agent
@@ -29,6 +30,7 @@ from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.runtime.gpu_drivers import prepare_gpus
 from trimast.agent.runtime.gpu_monitor import GpuWatch
 from trimast.agent.runtime.launcher_link import LauncherUnusable, check_running_launcher
+from trimast.agent.runtime.lease_renewal import keep_renewing
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
@@ -147,7 +149,10 @@ class RunningAgent:
         )
         self._starvation = StarvationMonitor(self._state)
         pongs = PongFiller(
-            lambda: self._storage.sampler.sample(self._starvation.starved), self._report_machine
+            lambda: self._storage.sampler.sample(
+                self._starvation.starved, self._copiers.find_problem
+            ),
+            self._report_machine,
         )
         self._notice = StandbyNotice(
             describe=lambda: describe_agent(self._state),
@@ -184,6 +189,16 @@ class RunningAgent:
         )
         self._storage: Storage = Storage(context, self._send_to_launcher)
         self._execution: Execution = Execution(context, self._storage, self._on_container_event)
+        self._copiers: Copiers = Copiers(
+            CopierContext(
+                state=self._state,
+                storage=self._storage.checkpoints.storage,
+                sandboxes=self._storage.sandboxes,
+                join_round=self._link.join_round,
+                find_limit=disk_limits.granted_to,
+                find_full_disk=self._execution.containerizer.find_full_disk,
+            )
+        )
         self._assemble_core(stamps, disk_limits)
         self._servers = HttpServers(context, self._storage, self._execution)
         self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
@@ -264,6 +279,9 @@ class RunningAgent:
             self._performer.perform(effect)
         self._execution.containerizer.end_unknown()
         self._background_tasks.start(self._execution.containerizer.upgrade.run())
+        self._background_tasks.start(
+            keep_renewing(self._state, self._execution.containerizer, self._link.renew_lease)
+        )
         self._background_tasks.start(self._health_check.keep_checking())
         self._background_tasks.start(self._storage.disk_space.run_checks())
         self._background_tasks.start(self._stall_monitor.run())
@@ -281,6 +299,7 @@ class RunningAgent:
         self._background_tasks.start(self._storage.result_checker.record_missing())
         self._background_tasks.start(self._storage.cache_collector.keep_collecting())
         self._background_tasks.start(self._storage.checkpoints.retention.keep_collecting())
+        self._background_tasks.start(self._copiers.keep_copying())
         self._background_tasks.start(self._storage.logs.keep_rotating())
         self._background_tasks.start(
             self._execution.usage.keep_sampling(self._execution.containerizer.usage)

@@ -6,7 +6,7 @@ Where there are no cgroups, tasks have only process groups, and no limits.
 import asyncio
 import math
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import structlog
@@ -16,6 +16,7 @@ from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import (
     DiskWasFull,
+    ProcessFrozen,
     ProcessPaused,
     ProcessStarted,
     StartFailed,
@@ -69,6 +70,7 @@ class HeldTask(Struct):
         is_reported: The core knows that the task is running.
         has_ended: The core knows that the task has terminated, but has not recorded that yet.
         is_marked: The launcher has reported that an agent has begun to stop the task.
+        freeze: What the core knows about the task's freezes.
     """
 
     order: StartTask | WatchTask
@@ -78,6 +80,7 @@ class HeldTask(Struct):
     is_paused: bool = False
     has_ended: bool = False
     is_marked: bool = False
+    freeze: tuple[bool, int] = (False, 0)
 
 
 log = structlog.get_logger()
@@ -102,6 +105,7 @@ class LauncherContainerizer:
         preparer_pool: The threads that create sandboxes.
         exec_processes: Runs commands in tasks.
         terminals: The terminals of tasks that have one.
+        wants_lease: Set when the launcher may lack the lease of a task.
     """
 
     def __init__(
@@ -186,6 +190,7 @@ class LauncherContainerizer:
             checkpoints=checkpoints,
         )
         self._is_closed = False
+        self.wants_lease = asyncio.Event()
         self._usage = UsageQuery()
         self.link = LauncherLink(
             directory,
@@ -250,6 +255,8 @@ class LauncherContainerizer:
         self._prefetch_queue.begin(LaunchId(order.key, order.fence))
         if has_secrets(order):
             self._secrets.expect(LaunchId(order.key, order.fence))
+        if order.needs_lease:
+            self.wants_lease.set()
         self.preparer_pool.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
@@ -309,6 +316,11 @@ class LauncherContainerizer:
         else:
             self.link.send(msg.PauseTask(run, paused))
 
+    def renew_lease(self, until_s: float, launches: Iterable[LaunchId]) -> None:
+        """Let tasks run until a time of CLOCK_BOOTTIME."""
+        if self.link.holds_leases:
+            self.link.send(msg.RenewLease(until_s, tuple(launches)))
+
     def resize(self, order: ResizeProcess) -> None:
         run = LaunchId(order.key, order.fence)
         held = self._held.get(run)
@@ -337,6 +349,14 @@ class LauncherContainerizer:
         self._to_forget = []
         if names:
             self.link.send(msg.ForgetTasks(tuple(names)))
+
+    def find_full_disk(self, run: LaunchId) -> FullDisk | None:
+        """Return when the disk was full while a task ran, or None if it was not."""
+        shortage = self._shortages.get(run)
+        if shortage is None:
+            return None
+        until_s = shortage.since_s if shortage.is_warning else shortage.until_s or math.inf
+        return FullDisk(shortage.since_s, until_s)
 
     def in_container(self, key: TaskKey, fence: int) -> bool:
         return self._containers.has(LaunchId(key, fence))
@@ -455,6 +475,7 @@ class LauncherContainerizer:
 
     def _on_open(self, is_reconnect: bool) -> None:
         """Resend all orders to a new launcher, which starts nothing twice; see `StartTask`."""
+        self.wants_lease.set()
         if not is_reconnect:
             return  # The core is about to call `find` for each task.
         self.exec_processes.on_launcher_lost()
@@ -497,13 +518,17 @@ class LauncherContainerizer:
             return
         held.is_marked = bool(report.mark)
         is_running = report.phase is msg.LaunchPhase.RUNNING
+        if is_running and report.lease is not None:
+            self._submit_freeze(run, held, report.lease)
         if not held.is_reported and (is_running or report.phase is msg.LaunchPhase.ENDED):
             held.is_reported = True
             if is_running:
                 identity = (report.pid, report.start_ticks, report.boot_id)
                 held.order = watch_order(run, *identity, held.order.directory)
             self._submit(run, started_event(run, report))
-        if is_running and report.paused != held.is_paused:
+        # Otherwise a stop would have podman resume a container that has lost its lease.
+        is_own_pause = is_running and not self._containers.is_paused_by_podman(run)
+        if is_own_pause and report.paused != held.is_paused:
             held.is_paused = report.paused
             self._submit(run, ProcessPaused(*run, held.is_paused))
         if not is_running:
@@ -512,11 +537,16 @@ class LauncherContainerizer:
             self._prefetch_queue.on_exit(run, has_succeeded=has_succeeded)
             self._submit_end(run, held, report)
 
+    def _submit_freeze(self, run: LaunchId, held: HeldTask, lease: msg.Lease) -> None:
+        freeze = (lease.frozen_since_s is not None, round(lease.frozen_s * 1000))
+        if freeze != held.freeze:
+            held.freeze = freeze
+            self._on_event(ProcessFrozen(*run, *freeze))
+
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
         end = termination_event(run, report, held.order.directory, self._secrets)
-        if shortage := self._shortages.get(run):
-            until_s = shortage.since_s if shortage.is_warning else shortage.until_s or math.inf
-            self._on_event(DiskWasFull(*run, FullDisk(shortage.since_s, until_s)))
+        if full_disk := self.find_full_disk(run):
+            self._on_event(DiskWasFull(*run, full_disk))
         self._containers.set_exit_time(run, report.totals.exited_s)
         if held.is_reported or not report.pid:
             self._submit(run, end)

@@ -6,6 +6,8 @@ from msgspec.structs import replace
 
 from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.effects import SendOrder
+from trimast.master.leader.grace_periods import limit_grace
+from trimast.master.leader.jobs.leases import holds_lease
 from trimast.master.leader.results.inputs import with_first_holders
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.secrets import find_secret, validate_use
@@ -53,7 +55,7 @@ def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder
 def _order_for_framework(state: LeaderState, task: TaskRecord) -> RunTask:
     order = RunTask(
         task.framework_id,
-        task.info,
+        limit_grace(state, task.info),
         task.fence,
         user="",
         group_size=task.group_size,
@@ -115,7 +117,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
     options = pin_local_image(state.registry, job, task, options)
     return RunTask(
         JOBS,
-        task_info,
+        limit_grace(state, task_info),
         task.fence,
         user="",
         role=job.info.policy.role,
@@ -127,6 +129,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
+        needs_lease=holds_lease(state, job, task.agent_id),
     )
 
 

@@ -1,20 +1,26 @@
-"""The gRPC service that tells agents which results and checkpoints are needed, and by whom."""
+"""The gRPC service that tells agents which results, checkpoints and attempts are needed."""
 
 from typing import Any, Final
 
 import grpc.aio
 from msgspec.structs import replace
 
+from trimast.auth.principal import current_principal
 from trimast.link.orders import CHECKPOINT_ID
+from trimast.link.reports import ROUND_REPORT
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
+from trimast.master.leader.jobs.leases import can_renew, still_counts
 from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.results.needs import keeps_results_of
+from trimast.master.server.copy_rounds import CopyRounds
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.checkpoints import CheckpointNeed
 from trimast.model.jobs.results import InputRead
 from trimast.model.releases import Rule
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -26,6 +32,12 @@ LAUNCHES_MAX: Final = 1_000
 class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
     def __init__(self, leader_check: LeaderCheck) -> None:
         self._leader_check = leader_check
+        self._rounds: CopyRounds | None = None
+
+    def _rounds_of(self, leader: ActiveLeader) -> CopyRounds:
+        if self._rounds is None or self._rounds.leader is not leader:
+            self._rounds = CopyRounds(leader)
+        return self._rounds
 
     async def FindRunning(  # noqa: N802 - gRPC's name
         self, request: pb.FindRunningRequest, context: grpc.aio.ServicerContext[Any, Any]
@@ -75,9 +87,55 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         if not await self._leader_check.is_confirmed():  # A deposed leader may not know the task.
             await self._leader_check.redirect(context)
         agent_id = AgentId(request.agent_id)
-        ids = map(CHECKPOINT_ID.read, request.ids)
-        needs = [find_need(leader.state, agent_id, checkpoint_id) for checkpoint_id in ids]
-        return pb.FindCheckpointsReply(needs=needs)
+        rounds = self._rounds_of(leader)
+        reply = pb.FindCheckpointsReply()
+        for checkpoint_id in map(CHECKPOINT_ID.read, request.ids):
+            need = find_need(leader.state, agent_id, checkpoint_id)
+            if need is CheckpointNeed.OBSOLETE and rounds.is_pending(checkpoint_id):
+                need = CheckpointNeed.NEEDED
+            reply.needs.append(need)
+        return reply
+
+    async def JoinRound(  # noqa: N802 - gRPC's name
+        self, request: pb.JoinRoundRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.JoinRoundReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        try:
+            report = ROUND_REPORT.read(request.report)
+        except (ValueError, KeyError) as error:
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"report: {error}")
+        return pb.JoinRoundReply(round_ms=await self._rounds_of(leader).join(agent_id, report))
+
+    async def RenewLease(  # noqa: N802 - gRPC's name
+        self, request: pb.RenewLeaseRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.RenewLeaseReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        if len(request.launches) > LAUNCHES_MAX:
+            message = f"launches: at most {LAUNCHES_MAX} are allowed"
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, message)
+        # Its successor counts from its own takeover, which must be later than this request.
+        is_confirmed = await self._leader_check.is_confirmed()
+        if not is_confirmed or self._leader_check.leadership.leader is not leader:
+            await self._leader_check.redirect(context)
+        state = leader.state
+        if not can_renew(state, agent_id):
+            await abort(context, grpc.StatusCode.UNAVAILABLE, f"{agent_id} has an outage")
+        counts = [
+            still_counts(state, agent_id, TaskId(launch.task_id), launch.fence)
+            for launch in request.launches
+        ]
+        return pb.RenewLeaseReply(counts=counts, lease_ms=state.settings.lease_ms)
+
+
+async def _require_own_id(agent_id: str, context: grpc.aio.ServicerContext[Any, Any]) -> AgentId:
+    """Return the agent that a request names, unless the caller's certificate is another's."""
+    principal = current_principal()
+    if principal.kind is IdentityKind.AGENT and principal.name != agent_id:
+        message = f"agent_id: the certificate is that of {principal.name}"
+        await abort(context, grpc.StatusCode.PERMISSION_DENIED, message)
+    return AgentId(agent_id)
 
 
 def _find_copied(state: LeaderState, read: InputRead) -> JobRecord | None:

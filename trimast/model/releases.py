@@ -65,10 +65,15 @@ class Rule:
     USE_HOME_OF_ACCOUNTS: Final = _RELEASE_2_0
 
     BACKUPS_ON_AGENTS: Final = _RELEASE_2_1
+    COPY_RUNNING_CHECKPOINTS: Final = _RELEASE_2_1
     DRILLS: Final = _RELEASE_2_1
+    END_TASKS_BY_DEADLINE: Final = _RELEASE_2_1
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
+    LEASES: Final = _RELEASE_2_1
+    LIMIT_GRACE_PERIODS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
+    REQUEUE_SCRIPTS: Final = _RELEASE_2_1
     SHARED_SETTINGS: Final = _RELEASE_2_1
 
 
@@ -85,6 +90,7 @@ ADDED_RESPONSE_KEYS: Final = {
     "AgentSummary": {"setup_problems"},
     "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
     "JobDetails": {"scarcity", "scarcity_note"},
+    "InstanceRow": {"checkpoint", "killed_at_ms"},
     "JobRow": {"is_unfetched"},
     "OutputLocation": {"is_empty", "other_holders", "ran_on"},
     "UserDiskUse": {"unfetched_bytes"},

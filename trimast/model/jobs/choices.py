@@ -86,6 +86,10 @@ class Surge(StrEnum):
     NEVER = "never"
 
 
+SHARED_DIRECTORY_VARIABLE: Final = "TRIMAST_SHARED_DIRECTORY"
+"""A job sets this variable if it writes to a shared directory that none of its fields names."""
+
+
 SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
 """A job asks for numeric ids by setting this variable to "". The leader fills in the ids of the job
 and of the instance, with a space between them."""
@@ -95,6 +99,8 @@ BATCH_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm
 """The words that precede the command of a Slurm script."""
 SLURM_SCRIPT: Final = "TRIMAST_SLURM_SCRIPT"
 """The variable with the copy of a Slurm script."""
+SLURM_REQUEUE: Final = "TRIMAST_SLURM_REQUEUE"
+"""The variable with the exit code by which a Slurm script asks for another attempt."""
 SLURM_SIGNAL: Final = "TRIMAST_SLURM_SIGNAL"
 """The variable with the delay in seconds, the signal and the target of `#SBATCH --signal`."""
 TIME_LIMIT_FILE: Final = ".trimast-time-limit"
