@@ -17,7 +17,7 @@ from trimast.agent.disk import policy
 from trimast.agent.disk.finished import FinishedSandbox, FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED, read_disk
 from trimast.agent.disk.jobs import Job
-from trimast.agent.disk.policy import Action, Delete, Kind, Limits, Refuse, Row, Stop
+from trimast.agent.disk.policy import Action, Delete, Kind, Limits, Refuse, Row, Stop, StopCause
 from trimast.agent.disk.quotas import can_limit_growth, limit_users
 from trimast.agent.disk.usage import Sources, Usage
 from trimast.agent.runtime.input_room import InputRoom
@@ -108,6 +108,8 @@ class DiskController:
         self._due_ms = 0
         self._walked_free = Size()
         self._is_short = False
+        self._baseline_free: Size | None = None
+        """The free space when the disk last had room, less the growth of tasks stopped since."""
         self._has_quotas = False
         self._copy_floor = limits.reserve.plus(limits.reserve, 3)
         self._turn = asyncio.Lock()
@@ -208,6 +210,9 @@ class DiskController:
         await self._finished.shelve(decision.surplus)
         has_become_short = decision.is_short and not self._is_short
         self._is_short = decision.is_short
+        if not decision.is_short or self._baseline_free is None:
+            self._baseline_free = decision.free
+            self._usage.trees.set_baselines()
         pause_ms = ROUND_MS
         has_more = deletions and (decision.is_short or len(deletions) == policy.BATCH_MAX)
         if has_become_short or has_more:
@@ -268,7 +273,8 @@ class DiskController:
         # A deletion that has finished since its row was made must not be missing from both.
         free, capacity = self._disk(self._work_dir)
         limits = replace(self._limits, capacity=capacity)
-        actions = policy.decide(free, rows, limits)
+        lost = (self._baseline_free or free).minus(free)
+        actions = policy.decide(free, rows, limits, lost)
         is_short = policy.is_short(free, rows, limits)
         jobs = {self._finished.find_job(act.row) for act in actions if isinstance(act, Delete)}
         if is_short or policy.has_surplus(rows, limits):
@@ -298,7 +304,7 @@ class DiskController:
             match action:
                 case Stop():
                     # The first walk of a shortage also finds writes that are long over.
-                    if action.is_over_limit or self._is_short:
+                    if action.cause is StopCause.OWN_LIMIT or self._is_short:
                         await self._stop(action, decision.free)
                 case Refuse():
                     refusals[action.user] = _describe_refusal(action, decision)
@@ -336,14 +342,15 @@ class DiskController:
             is_running = task.fence == row.key.fence and task.phase is Phase.RUNNING
             if not is_running or task.over_disk is not None:
                 return
-        if not action.is_over_limit:
-            over = OverDisk(0, 0, _describe_stop(row, free))
+        if action.cause is not StopCause.OWN_LIMIT:
+            over = OverDisk(0, 0, _describe_stop(action, free))
+            self._baseline_free = (self._baseline_free or free).minus(row.grown)
             log.warning("disk_writer_stopped", **row.key.key._asdict(), free_bytes=free.bytes)
         elif row.used_bytes >= UNMEASURABLE_BYTES + (row.limit_bytes or 0):
             over = OverDisk(0, 0, _UNMEASURABLE)
         else:
             over = OverDisk(row.used_bytes, row.limit_bytes or 0)
-        if action.is_over_limit:
+        if action.cause is StopCause.OWN_LIMIT:
             self._exceeded.inc()
         self._submit(ev.DiskExceeded(*row.key, over))
         await asyncio.to_thread(self._sources.sandboxes.mark_partial, *row.key)
@@ -382,12 +389,16 @@ def _format_free(free: Size) -> str:
     return f"{format_mib(free.bytes)} and {free.files} inodes"
 
 
-def _describe_stop(row: Row, free: Size) -> str:
+def _describe_stop(stop: Stop, free: Size) -> str:
+    row = stop.row
     growth = row.growth.plus(row.shared_growth)
+    finding = f"grew fastest, by {format_mib(growth.bytes)} and {growth.files} files per second"
+    if stop.cause is StopCause.GROWN_MOST:
+        finding = f"had grown most, by {format_mib(row.grown.bytes)} and {row.grown.files} files"
     return (
-        f"The agent's disk was nearly full ({_format_free(free)} were free), and this task grew"
-        f" fastest, by {format_mib(growth.bytes)} and {growth.files} files per second,"
-        " including its volumes and its user's cache; write less, or free space on the agent"
+        f"The agent's disk was nearly full ({_format_free(free)} were free), and this task"
+        f" {finding}, including its volumes and its user's cache; write less, or free space on the"
+        " agent"
     )
 
 

@@ -7,7 +7,7 @@ measures, and asks again. See docs/decisions/0161-three-thresholds-for-the-disk.
 import heapq
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from enum import IntEnum, StrEnum, auto
+from enum import Enum, IntEnum, StrEnum, auto
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
@@ -27,6 +27,7 @@ SPARED_PARTS: Final = 16
 """A user keeps results that together are smaller than the reserve divided by this."""
 BATCH_MAX: Final = 1_000
 """The most deletions of one round."""
+_NOTHING: Final = Size()
 
 
 class Kind(IntEnum):
@@ -65,6 +66,7 @@ class Row(NamedTuple):
         size: What they take on the disk of the work directory.
         growth: What a task adds per second, also to the shared trees that are charged to it.
         shared_growth: The growth of its volumes and its user's cache, if charged to another task.
+        grown: What a task has added since the disk last had room, also to those trees.
         age_ms: The time since a sandbox was released.
         used_bytes: What counts toward the limit of a task, on any disk.
         is_needed: Whether the job of a sandbox, or one that reads its results, is unfinished.
@@ -85,6 +87,7 @@ class Row(NamedTuple):
     is_recent: bool = False
     shared_growth: Size = Size()
     is_unfetched: bool = False
+    grown: Size = Size()
 
 
 class Limits(Struct, frozen=True):
@@ -115,11 +118,17 @@ class Delete(NamedTuple):
     amount: Size
 
 
-class Stop(NamedTuple):
-    """Stop a task, either for its own limit or because it is filling the disk."""
+class StopCause(Enum):
+    OWN_LIMIT = auto()
+    FASTEST = auto()
+    """It would soon fill the disk."""
+    GROWN_MOST = auto()
+    """The disk is full, although no single task was fast."""
 
+
+class Stop(NamedTuple):
     row: Row
-    is_over_limit: bool
+    cause: StopCause
 
 
 class Refuse(NamedTuple):
@@ -145,8 +154,13 @@ class Thresholds(NamedTuple):
         return (self.delete + self.stop) // 2 if self.stop else 0
 
 
-def decide(free: Size, rows: Sequence[Row], limits: Limits) -> list[Action]:
-    """Return the actions of one round. A refusal lasts until the next round."""
+def decide(free: Size, rows: Sequence[Row], limits: Limits, lost: Size = _NOTHING) -> list[Action]:
+    """Return the actions of one round. A refusal lasts until the next round.
+
+    Args:
+        lost: How much the free space has shrunk since the disk last had room, apart from the growth
+            of the tasks that were stopped for it.
+    """
     deletions = _choose_expired(rows, limits)
     thresholds = find_thresholds(free, rows, limits)
     trash = sum_sizes(row.size for row in rows if row.kind is Kind.TRASH)
@@ -157,14 +171,18 @@ def decide(free: Size, rows: Sequence[Row], limits: Limits) -> list[Action]:
             remaining = [row for row in rows if row not in deleted]
             deletions += _choose_for_space(remaining, unit, expected, thresholds[unit])
 
-    actions: list[Action] = [Stop(row, is_over_limit=True) for row in rows if _is_over_limit(row)]
+    actions: list[Action] = [Stop(row, StopCause.OWN_LIMIT) for row in rows if _is_over_limit(row)]
     for unit in (BYTES, INODES):
         # The trash does not count here, because a slow deletion must not let a task fill the disk.
         left = free[unit] + _sum_freed(deletions, unit)
+        is_full = left + trash[unit] < thresholds[unit].reserve
         left = max(left, thresholds[unit].reserve)  # Otherwise any byte would count on a full disk.
         is_stopping = any(isinstance(action, Stop) for action in actions)
         if left < thresholds[unit].stop and not is_stopping:
-            actions += _choose_tasks(rows, unit, left, thresholds[unit])
+            stops = _choose_tasks(rows, unit, left, thresholds[unit])
+            if is_full and not stops:
+                stops = _choose_last_resort(rows, unit, max(lost[unit], thresholds[unit].reserve))
+            actions += stops
         if left + trash[unit] < thresholds[unit].refuse:
             actions += _choose_user(rows, unit, left)
     return [*actions, *deletions[:BATCH_MAX]]
@@ -305,13 +323,21 @@ def _choose_tasks(rows: Sequence[Row], unit: int, left: int, thresholds: Thresho
     if fastest is None or fastest.growth[unit] * HORIZON_S < left:
         return []
     if left > thresholds.stop // 2:
-        return [Stop(fastest, is_over_limit=False)]
+        return [Stop(fastest, StopCause.FASTEST)]
     return [
-        Stop(row, is_over_limit=False)
+        Stop(row, StopCause.FASTEST)
         for row in tasks
         if row.owner == fastest.owner
         and (row.growth[unit] + row.shared_growth[unit]) * HORIZON_S >= left
     ]
+
+
+def _choose_last_resort(rows: Sequence[Row], unit: int, lost: int) -> list[Stop]:
+    """Return the task that has grown most, unless tasks explain less than half of what is lost."""
+    tasks = [row for row in rows if row.kind is Kind.TASK]
+    if 2 * sum(row.grown[unit] for row in tasks) < lost:
+        return []
+    return [Stop(max(tasks, key=lambda row: row.grown[unit]), StopCause.GROWN_MOST)]
 
 
 def _choose_user(rows: Sequence[Row], unit: int, left: int) -> list[Refuse]:

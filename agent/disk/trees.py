@@ -35,12 +35,14 @@ class Tree(Struct, eq=False):
     Attributes:
         samples: The times and sizes of the walks that span `GROWTH_WINDOW_MS`, oldest first. A tree
             from before the agent's start has none until its first walk.
+        baseline: Its size when the disk last had room, or at its first sample after that.
         walked_ms: When its last walk ended, or else when it appeared.
         is_elsewhere: Whether it is on another disk than the work directory.
         is_too_large: Whether it has too many files or levels to be measured.
     """
 
     samples: deque[tuple[int, Size]] = field(default_factory=deque)
+    baseline: Size = Size()
     walked_ms: int = 0
     took_ms: int = 0
     is_measured: bool = False
@@ -65,6 +67,10 @@ class Tree(Struct, eq=False):
             return Size()
         return Size(*map(self._measure_growth, (BYTES, INODES)))
 
+    @property
+    def grown(self) -> Size:
+        return self.local_size.minus(self.baseline)
+
     def _measure_growth(self, unit: int) -> int:
         amounts = [size[unit] for _, size in self.samples]
         added = max(0, amounts[-1] - amounts[0])
@@ -74,10 +80,13 @@ class Tree(Struct, eq=False):
         return added * 1000 // max(self.samples[-1][0] - self.samples[0][0], GROWTH_WINDOW_MS)
 
     def forget_growth(self) -> None:
+        self.baseline = self.size
         while len(self.samples) > 1:
             self.samples.popleft()
 
     def add_sample(self, now_ms: int, size: Size) -> None:
+        if not self.samples:
+            self.baseline = size
         self.samples.append((now_ms, size))
         while len(self.samples) > _SAMPLES_MIN and now_ms - self.samples[1][0] >= GROWTH_WINDOW_MS:
             self.samples.popleft()
@@ -101,6 +110,10 @@ class Trees:
     def __getitem__(self, path: Path) -> Tree:
         """Return a tree, which is empty if `update` has not listed it."""
         return self._trees.get(path) or Tree()
+
+    def set_baselines(self) -> None:
+        for tree in self._trees.values():
+            tree.baseline = tree.size
 
     @property
     def is_complete(self) -> bool:

@@ -235,6 +235,7 @@ class Usage:
                 shared_growth=sum_sizes(
                     self.trees[path].growth for path in {*paths.shared} - shared
                 ),
+                grown=sum_sizes(tree.grown for tree in writable),
                 used_bytes=used_bytes,
                 limit_bytes=limit_bytes,
             )

@@ -28,7 +28,7 @@ from trimast.agent.launcher.restrictions import (
     limit_rss,
 )
 from trimast.agent.launcher.terminal import run_in_terminal
-from trimast.agent.launcher.trampoline import NOT_STARTED
+from trimast.agent.launcher.trampoline import NOT_STARTED, SIGNAL_IGNORED
 from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
 from trimast.model.jobs.start_error import StartError
 from trimast.process.user_paths import open_task_file
@@ -111,7 +111,7 @@ class Forker:
             os.closerange(low + 1, high)
             os.closerange(high + 1, self.limits[1])
             if os.read(self._gate, 1) != _GO:
-                os._exit(NOT_STARTED)
+                raise OSError("the launcher has not opened the gate")
             mounts = self._choose_mounts(order)
             wanted = order.terminal
             # Listen before the process drops its privileges.
@@ -135,7 +135,8 @@ class Forker:
         except Exception as error:
             os.write(errors, StartFailure.from_error(error).encode())
         finally:
-            os._exit(NOT_STARTED)
+            os.kill(os.getpid(), NOT_STARTED)
+            os._exit(SIGNAL_IGNORED)
 
     def _set_up(self, order: StartTask) -> None:
         reset_oom_score(order.oom_score_adj)

@@ -78,7 +78,7 @@ class Spawner:
         pid, channel = self._spawn_trampoline([self._devnull] * 3)
         os.close(channel)
         _, status = os.waitpid(pid, 0)
-        if os.waitstatus_to_exitcode(status) != trampoline.NOT_STARTED:
+        if os.waitstatus_to_exitcode(status) != -trampoline.NOT_STARTED:
             raise OSError(f"{path} has crashed")
 
     def plan(

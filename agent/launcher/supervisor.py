@@ -5,6 +5,7 @@ the agent learns of it.
 """
 
 import contextlib
+import errno
 import math
 import os
 import selectors
@@ -45,6 +46,7 @@ from trimast.agent.launcher.processes import (
 from trimast.agent.launcher.starter import Starter
 from trimast.agent.launcher.stop import Stop
 from trimast.agent.launcher.task_cgroups import TaskCgroups
+from trimast.agent.launcher.trampoline import NOT_STARTED
 from trimast.model.ids import LaunchId
 
 LINGER_POLL_S: Final = 0.02
@@ -432,6 +434,11 @@ def set_orphan_exit(launch: Launch, status: OrphanExit | None) -> None:
     if status is None:
         launch.phase = LaunchPhase.VANISHED
         launch.reason = launch.reason or LAUNCHER_DIED
+        return
+    if status.code == -NOT_STARTED:
+        launch.phase = LaunchPhase.FAILED
+        launch.reason = "the agent's launcher has died before the command could start"
+        launch.errno = errno.ECANCELED
         return
     if status.is_at_shutdown and launch.is_of_job:
         # Many programs exit with 0 on SIGTERM, without having finished their work.

@@ -13,6 +13,7 @@ Source of the file format: elf(5).
 """
 
 import os
+import signal
 import struct
 from array import array
 from collections.abc import Sequence
@@ -24,10 +25,16 @@ CHANNEL: Final = 3
 """The trampoline's descriptor of its socket."""
 MESSAGE_BYTES_MAX: Final = 128 * 1024
 """This fits into the default buffer of a socket, so sending never blocks."""
-NOT_STARTED: Final = 127
+NOT_STARTED: Final = signal.SIGSTKFLT
+"""Ends a process that has not become its task. Linux never sends it, whereas programs use every
+exit code."""
+SIGNAL_IGNORED: Final = 127
+"""The exit code if that signal has no effect, as in the first process of a pid namespace."""
 
 _CODE_ADDRESS: Final = 0x400000
 _DATA_ADDRESS: Final = 0x500000
+_OWN_GROUP: Final = 0
+"""As a pid, it names only the trampoline, which leads a new session."""
 _STEPS_OFFSET: Final = 0x200
 _STEP_WORDS: Final = 8
 _STEP_BYTES: Final = 8 * _STEP_WORDS
@@ -75,6 +82,7 @@ PROCESSORS: Final = {
             "faccessat": 269,
             "fcntl": 72,
             "keyctl": 250,
+            "kill": 62,
             "openat": 257,
             "prctl": 157,
             "prlimit64": 302,
@@ -111,6 +119,7 @@ PROCESSORS: Final = {
             "faccessat": 48,
             "fcntl": 25,
             "keyctl": 219,
+            "kill": 129,
             "openat": 56,
             "prctl": 167,
             "prlimit64": 261,
@@ -153,8 +162,11 @@ def build_program(processor: Processor) -> bytes:
     """Return the trampoline as a static ELF executable."""
     code = b"".join(bytes.fromhex(digits) for digits, _ in processor.code)
     read = (processor.calls["read"], CHANNEL, _MESSAGE_ADDRESS, MESSAGE_BYTES_MAX, 0, 0, 0)
-    leave = (processor.calls["exit_group"], NOT_STARTED, 0, 0, 0, 0, 0, 0)
-    steps = struct.pack("<16q", *read, _MESSAGE_ADDRESS, *leave)
+    die = (processor.calls["kill"], _OWN_GROUP, NOT_STARTED, 0, 0, 0, 0)
+    leave = (processor.calls["exit_group"], SIGNAL_IGNORED, 0, 0, 0, 0, 0, 0)
+    steps = struct.pack(
+        "<24q", *read, _MESSAGE_ADDRESS, *die, _MESSAGE_ADDRESS + _STEP_BYTES, *leave
+    )
     size = _STEPS_OFFSET + len(steps)
     load, stack = 1, 0x6474E551
     executable, writable = 4 | 1, 4 | 2
@@ -177,13 +189,14 @@ def encode_steps(processor: Processor, steps: Sequence[Step]) -> bytes:
     """Return the message for some steps, which may exceed `MESSAGE_BYTES_MAX`.
 
     After the last step, or one that aborts, the trampoline sends the steps back with their
-    results, and exits with `NOT_STARTED`.
+    results, and ends by `NOT_STARTED`.
     """
     steps_bytes = len(steps) * _STEP_BYTES
     report_address = _MESSAGE_ADDRESS + steps_bytes
     ending = (
         Step("write", (CHANNEL, _MESSAGE_ADDRESS, steps_bytes), OnError.CONTINUE),
-        Step("exit_group", (NOT_STARTED,)),
+        Step("kill", (_OWN_GROUP, NOT_STARTED), OnError.CONTINUE),
+        Step("exit_group", (SIGNAL_IGNORED,)),
     )
     data = _Data(report_address + len(ending) * _STEP_BYTES)
     words: list[int] = []

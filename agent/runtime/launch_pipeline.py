@@ -388,7 +388,8 @@ def termination_event(
             return start_failed(
                 run,
                 report.reason,
-                is_declined=report.errno == errno.EMFILE,  # The launcher lacks descriptors.
+                # The launcher lacks descriptors, or has died.
+                is_declined=report.errno in (errno.EMFILE, errno.ECANCELED),
                 start_error=report.start_error,
             )
         case LaunchPhase.REVOKED:

@@ -4,7 +4,12 @@ A page continues after the key of the previous page's last item. So an item that
 listing appears exactly once, even if the leader changes between two pages.
 """
 
-from collections.abc import Callable, Iterable
+import asyncio
+import heapq
+from bisect import bisect_left
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import batched
 from operator import gt, itemgetter, lt
 from typing import Annotated, Any, Final
 
@@ -16,6 +21,10 @@ from trimast.process.event_loop import SLICE_S, Slice, rest
 ITEMS_MAX: Final = 10_000
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The total size of the items of a page. Users choose the size of an item, as with labels."""
+COMPUTED_MAX: Final = 8
+COMPUTED_KEPT_S: Final = 30
+"""How many computed listings are kept, and for how long after their last page."""
+_SORTED_AT_ONCE: Final = 500
 
 
 class PageRequest(Struct, frozen=True):
@@ -49,6 +58,63 @@ class Listing[RowT](Struct, frozen=True):
     row: Callable[[Any], RowT]
     matches: Callable[[Any], bool] = lambda _record: True
     unsorted: Iterable[Any] = ()
+
+
+class ComputedListings[RowT]:
+    """Keeps the rows of a listing for its further pages, where computing any row takes all of them.
+
+    Args:
+        key: See `Listing`.
+    """
+
+    def __init__(self, key: Callable[[RowT], str]) -> None:
+        self._key = key
+        self._kept: dict[Hashable, tuple[list[RowT], asyncio.TimerHandle]] = {}
+
+    async def list(
+        self, query: Hashable, computation: Iterator[RowT | None], *, is_continued: bool
+    ) -> Listing[RowT]:
+        """Return the listing. A first page is always computed anew.
+
+        Args:
+            computation: Yields the rows in any order, and None where it can pause.
+        """
+        if is_continued and query in self._kept:
+            rows, _ = self._kept[query]
+        else:
+            rows = await _sort_in_slices(computation, self._key)
+        self._drop(query)
+        if len(self._kept) == COMPUTED_MAX:
+            self._drop(next(iter(self._kept)))
+        expiry = asyncio.get_running_loop().call_later(COMPUTED_KEPT_S, self._drop, query)
+        self._kept[query] = rows, expiry
+        return Listing(partial(self._seek, rows), self._key, row=lambda row: row)
+
+    def _drop(self, query: Hashable) -> None:
+        if query in self._kept:
+            _, expiry = self._kept.pop(query)
+            expiry.cancel()
+
+    def _seek(self, rows: Sequence[RowT], page: PageRequest) -> Iterable[RowT]:
+        position = bisect_left(rows, page.after, key=self._key)
+        if not page.reverse:
+            return map(rows.__getitem__, range(position, len(rows)))
+        end = position if page.after else len(rows)
+        return map(rows.__getitem__, reversed(range(end)))
+
+
+async def _sort_in_slices[RowT](
+    computation: Iterator[RowT | None], key: Callable[[RowT], str]
+) -> list[RowT]:
+    runs: list[list[RowT]] = []
+    for batch in batched(computation, _SORTED_AT_ONCE, strict=False):
+        runs.append(sorted(filter(None, batch), key=key))
+        await rest()
+    rows: list[RowT] = []
+    for merged in batched(heapq.merge(*runs, key=key), _SORTED_AT_ONCE, strict=False):
+        rows += merged
+        await rest()
+    return rows
 
 
 async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:

@@ -6,6 +6,7 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.queue_updates import on_grants_changed
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.auth import (
     AccessCommand,
@@ -22,6 +23,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.refusal import Refused
 
 SHARED_MAX: Final = 25
+USERS_PER_PAUSE_MS: Final = 5
 
 
 def on_access_decided(
@@ -29,13 +31,19 @@ def on_access_decided(
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused) or not _concerns_agents(command):
         return []
+    on_grants_changed(state, now_ms)
     return announce_access_rules(state, now_ms)
 
 
 def announce_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Begin to send changed rules to all agents."""
+    """Begin to send changed rules to all agents. A series of changes skips some versions."""
     # Those that still wait keep their places, or frequent changes would never reach the last.
     state.traffic.without_rules |= dict.fromkeys(state.agents.links)
+    # Each copy has all users, so its cost grows with them, and so must the pause.
+    due_ms = state.traffic.rules_shared_ms + len(state.registry.access.grants) // USERS_PER_PAUSE_MS
+    if now_ms < due_ms:
+        state.schedule_by(PeriodicTask.SHARE_ACCESS_RULES, due_ms, now_ms)
+        return []
     return share_access_rules(state, now_ms)
 
 
@@ -51,6 +59,7 @@ def _concerns_agents(command: AccessCommand) -> bool:
 
 def share_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Send the rules to a batch of the agents that lack them."""
+    state.traffic.rules_shared_ms = now_ms
     effects: list[LeaderEffect] = []
     for link_id in list(islice(state.traffic.without_rules, SHARED_MAX)):
         effects += send_access_rules(state, link_id)

@@ -61,6 +61,7 @@ class LinkTraffic(Struct):
         held_orders: The orders for each of the other links in standby.
         invited_ms: When links were last invited in the background.
         without_rules: The links that have not been sent the latest access rules.
+        rules_shared_ms: When those were last sent to a batch of links.
     """
 
     ping_queue: OrderedDict[LinkId, AgentLink] = field(default_factory=OrderedDict)
@@ -73,6 +74,7 @@ class LinkTraffic(Struct):
     held_orders: dict[LinkId, list[Order]] = field(default_factory=dict)
     invited_ms: int = -(1 << 62)
     without_rules: dict[LinkId, None] = field(default_factory=dict)
+    rules_shared_ms: int = -(1 << 62)
     _last_ping_ms: int = -(1 << 62)
 
     def schedule_ping(self, link: AgentLink, earliest_ms: int) -> None:

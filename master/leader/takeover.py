@@ -113,6 +113,7 @@ def _resume_shares(state: LeaderState) -> None:
     for framework_id, held in state.registry.held.items():
         for role, amounts in held.items():
             state.ledger.resume(Participant(framework_id, role), amounts)
+    state.ledger.held_by_job = dict(state.registry.held_by_job)
     state.ledger.set_volume_sizes(state.registry.volume_mib)
 
 

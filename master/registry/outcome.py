@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from trimast.master.registry.records import Participant, TaskRecord
+from trimast.master.registry.records import Account, TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import NOTHING, Resources
@@ -18,7 +18,7 @@ class Applied(Value):
         freed: The resources that the task released when it terminated.
         reports: New status updates. Those of a framework must be delivered to it.
         tasks: The job tasks that the command started or stopped.
-        freed_on: The resources that job tasks released, with their agent and participant.
+        freed_on: The resources that job tasks released, with their agent and account.
         began: The prefetched tasks that took over the resources of their predecessors.
         revived: The cancelled jobs that continue because their dependency was retried.
     """
@@ -27,7 +27,7 @@ class Applied(Value):
     freed: Resources = NOTHING
     reports: tuple[StatusUpdate, ...] = ()
     tasks: tuple[TaskRecord, ...] = ()
-    freed_on: tuple[tuple[AgentId, Participant, Resources], ...] = ()
+    freed_on: tuple[tuple[AgentId, Account, Resources], ...] = ()
     began: tuple[TaskRecord, ...] = ()
     revived: tuple[JobName, ...] = ()
 

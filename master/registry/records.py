@@ -17,7 +17,7 @@ from trimast.model.agent import (
 )
 from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
-from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.operation import Operation
@@ -40,6 +40,13 @@ class Participant(NamedTuple):
 
     framework_id: FrameworkId
     role: str
+
+
+class Account(NamedTuple):
+    """For whom resources are held: a participant and, among the jobs of a role, one job."""
+
+    participant: Participant
+    job: JobName | None = None
 
 
 WEIGHT_MILLI: Final = 1000
@@ -171,6 +178,7 @@ class AgentRecord(Value):
         is_stranded: Whether its data is missed, although it has a successor.
         restriction: The work for which it is kept, or None if it takes any.
         planned_drain: Its next drain. Until then, it takes the batch jobs that end in time.
+        predecessor_heard_ms: The cluster time of the last sign of its former incarnation, or 0.
     """
 
     agent_id: AgentId
@@ -197,6 +205,7 @@ class AgentRecord(Value):
     is_stranded: bool = False
     restriction: Restriction | None = None
     planned_drain: PlannedDrain | None = None
+    predecessor_heard_ms: int = 0
 
     @property
     def changed_clock_ms(self) -> ClusterMs:
@@ -308,10 +317,12 @@ class KillRequest(Value):
     Attributes:
         grace_ms: The grace period. None selects the task's own, or else the agent's default.
         at_ms: The cluster time of the request, or 0 if that is not known.
+        owner: The owner of a job's task, which may outlive the record of that job; or "".
     """
 
     grace_ms: int | None
     at_ms: int = 0
+    owner: str = ""
 
 
 class TaskRecord(Value):
@@ -392,6 +403,11 @@ class TaskRecord(Value):
     @property
     def participant(self) -> Participant:
         return Participant(self.framework_id, self.role)
+
+    @property
+    def account(self) -> Account:
+        job = None if self.job_instance is None else self.job_instance.job
+        return Account(self.participant, job)
 
     @property
     def executor_id(self) -> ExecutorId | None:

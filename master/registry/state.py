@@ -29,8 +29,10 @@ from trimast.master.registry.collections import (
     keep_newest,
     undoable,
 )
+from trimast.master.registry.jobs.held import HeldByRole, change_held
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import (
+    Account,
     AgentBackupRecord,
     AgentExecutorKey,
     AgentRecord,
@@ -46,7 +48,6 @@ from trimast.master.registry.records import (
     MachineId,
     MachineRecord,
     OperationRecord,
-    Participant,
     PolicyRecord,
     RestoreRecord,
     RoleRecord,
@@ -63,6 +64,7 @@ from trimast.master.registry.retention import (
     truncate_framework,
     truncate_task,
 )
+from trimast.master.registry.runs import Run, measure_run
 from trimast.model.agent import VolumeRecord
 from trimast.model.gpu_shares import share_in, spare_in
 from trimast.model.identity import is_master_name
@@ -74,7 +76,7 @@ from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.releases import Rule, RulesVersion
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
-from trimast.model.status_update import ExitStage
+from trimast.model.status_update import ExitStage, StatusUpdate
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 from trimast.model.units import DAY_MS
 
@@ -127,6 +129,7 @@ class RegistryState:
     completed_frameworks: dict[FrameworkId, FrameworkRecord] = field(default_factory=dict)
     used: dict[AgentId, Resources] = field(default_factory=dict)
     held: dict[FrameworkId, dict[str, Resources]] = field(default_factory=dict)
+    held_by_job: dict[JobName, HeldByRole] = field(default_factory=dict)
     reserved: dict[AgentId, Resources] = field(default_factory=dict)
     volumes: dict[AgentId, tuple[VolumeRecord, ...]] = field(default_factory=dict)
     job_volumes: dict[VolumeKey, JobVolume] = field(default_factory=dict)
@@ -319,9 +322,9 @@ class RegistryState:
             return is_unreachable
         return task.kill is not None and (is_unreachable or not self.is_awaited(task))
 
-    def written_off_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
+    def written_off_on(self, agent_id: AgentId) -> dict[Account, Resources]:
         """Return the scalar resources of the written-off tasks and executors of an absent agent."""
-        held: dict[Participant, Resources] = {}
+        held: dict[Account, Resources] = {}
         executors: set[AgentExecutorKey] = set()
         for task in self.tasks_of_agent(agent_id):
             if not task.holds_resources or not self.is_written_off(task):
@@ -332,7 +335,7 @@ class RegistryState:
             if key is not None and executor is not None and key not in executors:
                 executors.add(key)
                 amounts += executor.resources
-            held[task.participant] = held.get(task.participant, NOTHING) + amounts.amounts
+            held[task.account] = held.get(task.account, NOTHING) + amounts.amounts
         return held
 
     def request_kill(self, grace_ms: int | None = None) -> KillRequest:
@@ -380,8 +383,11 @@ class RegistryState:
             name = name_of(task.instance_id.job).partition("@")[0]  # A run is of its cron job.
         else:
             framework = self.frameworks.get(task.framework_id)
+            if framework is None and self.follows(Rule.MEASURE_RUNS):
+                framework = self.completed_frameworks.get(task.framework_id)
             name = task.framework_id if framework is None else framework.info.name
-        return UsageKey(task.role, self.owner_of(task), name)
+        former_owner = "" if task.kill is None else task.kill.owner
+        return UsageKey(task.role, self.owner_of(task) or former_owner, name)
 
     def bytes_taken_by(self, framework_id: FrameworkId) -> int:
         """Return the estimated memory of a framework's tasks and operations on each master."""
@@ -467,7 +473,7 @@ class RegistryState:
     def restore_tasks(self, tasks: list[TaskRecord]) -> None:
         """Add tasks from a snapshot, like `index_task`, but faster and without an undo log."""
         on_agents: Counter[tuple[AgentId, TaskState, JobName | None]] = Counter()
-        in_roles: Counter[tuple[FrameworkId, str, TaskState, Resources]] = Counter()
+        in_roles: Counter[tuple[FrameworkId, JobName | None, str, TaskState, Resources]] = Counter()
         put = dict.__setitem__
         for task in tasks:
             info = task.info
@@ -491,21 +497,27 @@ class RegistryState:
             if job is not None and _is_postponed(task):
                 add_key(self.jobs.postponed, job, key)
             on_agents[agent_id, task.state, job] += 1
-            in_roles[framework_id, task.role, task.state, info.resources] += 1
+            in_roles[framework_id, job, task.role, task.state, info.resources] += 1
         # Many tasks share a counter, so each counter is updated once, with their sum.
         for (agent_id, state, job), count in on_agents.items():
             add_to(self._states_on, agent_id, state, count)
             if job is not None:
                 self.jobs.count_task(job, agent_id, count)
-        for (framework_id, role, state, resources), count in in_roles.items():
+        for (framework_id, job, role, state, resources), count in in_roles.items():
             add_to(self.states_of, framework_id, state, count)
             add(self._holding_of, framework_id, count)
             held = self.held.setdefault(framework_id, {})
-            held[role] = held.get(role, NOTHING) + resources.amounts.times(count)
+            amounts = resources.amounts.times(count)
+            held[role] = held.get(role, NOTHING) + amounts
+            if job is not None:
+                change_held(self.held_by_job, job, role, added=amounts)
 
     def _hold(self, task: TaskRecord) -> None:
         held = self.held.setdefault(task.framework_id, {})
-        held[task.role] = held.get(task.role, NOTHING) + self._taken_by(task).amounts
+        amounts = self._taken_by(task).amounts
+        held[task.role] = held.get(task.role, NOTHING) + amounts
+        if task.job_instance is not None:
+            change_held(self.held_by_job, task.job_instance.job, task.role, added=amounts)
         self._holding_of[task.framework_id] += 1
         self._count_for_job(task, 1)
 
@@ -530,28 +542,33 @@ class RegistryState:
             self._count(before, -1)
             self._count(task, 1)
         if has_finished:
-            return self._release_all(task)
+            return self._release_all(task, task.latest)
         return NOTHING
 
-    def _release_all(self, task: TaskRecord) -> Resources:
+    def _release_all(self, task: TaskRecord, last: StatusUpdate | None) -> Resources:
         # Leave the executor first, so that `_taken_by` includes it if this was its last task.
         if task.executor_key is not None:
             drop_key(self.tasks_of_executor, task.executor_key, task.key)
         freed = self._taken_by(task)
         self.used[task.agent_id] = self.used_on(task.agent_id) - freed
         self._release(task, freed.amounts)
-        self._record_usage(task, freed)
+        self._record_usage(task, freed, last)
         return freed
 
-    def _record_usage(self, task: TaskRecord, used: Resources) -> None:
+    def run_of(self, task: TaskRecord, last: StatusUpdate | None = None) -> Run:
+        """Return the run of a task until now, or until its terminal update."""
+        if not self.follows(Rule.MEASURE_RUNS):
+            return Run(task.launched_clock_ms, self.clock_ms)
+        return measure_run(task, self.agents.get(task.agent_id), self.clock, last)
+
+    def _record_usage(self, task: TaskRecord, used: Resources, last: StatusUpdate | None) -> None:
         key = self.usage_key_of(task)
-        start_ms = task.launched_clock_ms
-        end_ms = self.clock_ms
+        start_ms, end_ms = self.run_of(task, last)
         expired = record_usage(self.usage, key, used.amounts, start_ms, end_ms)
         is_old = start_ms < end_ms - RETENTION_DAYS * DAY_MS
         if (expired or is_old) and self.follows(Rule.ARCHIVE_USAGE_BY_MONTH):
             archive_days(self.monthly_usage, expired, self.clock)
-            archive_task(self.monthly_usage, key, used.amounts, start_ms, self.clock)
+            archive_task(self.monthly_usage, key, used.amounts, (start_ms, end_ms), self.clock)
 
     def _index_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key
@@ -574,6 +591,8 @@ class RegistryState:
         role = task.role
         self._count_for_job(task, -1)
         add(self._holding_of, framework_id, -1)
+        if task.job_instance is not None:
+            change_held(self.held_by_job, task.job_instance.job, role, removed=amounts)
         held = self.held[framework_id]
         held[role] -= amounts
         if held[role].is_empty:
@@ -602,14 +621,14 @@ class RegistryState:
 
     def complete_task(self, task: TaskRecord) -> Resources:
         """Replace a finished task with a tombstone and return the resources that it released."""
-        freed = self.drop_task(task)
+        freed = self.drop_task(task, task.latest)
         task = replace(task, completed_ms=self.clock_ms)
         self.completed_tasks[task.key, task.fence] = truncate_task(task)
         keep_newest(self.completed_tasks, COMPLETED_TASKS_MAX)
         return freed
 
-    def drop_task(self, task: TaskRecord) -> Resources:
-        """Remove a finished task and return the resources that it released."""
+    def drop_task(self, task: TaskRecord, last: StatusUpdate | None) -> Resources:
+        """Remove a task after its terminal update, and return the resources that it released."""
         key = task.key
         before = self.tasks.pop(key)
         self._update_size(task.framework_id, before, None)
@@ -618,13 +637,13 @@ class RegistryState:
         self._count(before, -1)
         drop_key(self._keys_of_agent, task.agent_id, key)
         drop_key(self._keys_of_framework, task.framework_id, key)
-        if task.framework_id == JOBS and self._transfer_to_successor(before):
+        if task.framework_id == JOBS and self._transfer_to_successor(before, last):
             return NOTHING
         if before.holds_resources:
-            return self._release_all(before)
+            return self._release_all(before, last)
         return NOTHING
 
-    def _transfer_to_successor(self, finished: TaskRecord) -> bool:
+    def _transfer_to_successor(self, finished: TaskRecord, last: StatusUpdate | None) -> bool:
         """Transfer a task's resources to its prefetched successor; return False if it has none.
 
         The successor needs the same resources. If the task held none yet, the successor takes its
@@ -644,7 +663,7 @@ class RegistryState:
         self.tasks[TaskKey(JOBS, next_id)] = replace(
             successor, behind=None, launched_at_ms=self.at_ms, launch_skew_ms=self.clock.skew_ms
         )
-        self._record_usage(finished, finished.info.resources)
+        self._record_usage(finished, finished.info.resources, last)
         return True
 
     def complete_framework(self, framework: FrameworkRecord) -> None:

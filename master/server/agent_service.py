@@ -202,7 +202,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
     ) -> Iterator[agent_link_pb2.MasterMessage]:
         return messages_from_orders(
-            map(self._decrypt, orders),
+            map(self._decrypt, _keep_newest_rules(orders)),
             epoch=leader.state.epoch,
             leader_key=self._key_digest,
             on_unsendable=partial(_on_unsendable, self._unsent, leader, link_id),
@@ -387,6 +387,17 @@ class _AccessMessages:
 
 
 _ACCESS_MESSAGES: Final = _AccessMessages()
+
+
+def _keep_newest_rules(orders: list[Order]) -> Iterator[Order]:
+    """Send the newest rules in the place of the oldest, since no order may overtake its rules."""
+    rules = next((order for order in reversed(orders) if isinstance(order, AccessRules)), None)
+    for order in orders:
+        if not isinstance(order, AccessRules):
+            yield order
+        elif rules is not None:
+            yield rules
+            rules = None
 
 
 def _raise_cannot_send(order: Order, reason: str) -> NoReturn:

@@ -268,7 +268,9 @@ def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
     detail = agent.name
     if agent.distrusted:
         detail += f", not trusted with {agent.distrusted}"
-    state = "stopping" if agent.has_announced_stop else "active"
+    state = "active" if agent.drain is None else "draining"
+    if agent.has_announced_stop:
+        state = "stopping"
     return LogEvent(*at, Subject.AGENT, agent.agent_id, state, detail[:DETAIL_MAX])
 
 

@@ -83,6 +83,7 @@ class AgentRow(Struct, frozen=True):
         roles: The roles for which it is kept, such as `bio,bio/*`, or "" if any may use it.
         needs: `gpus` if it is kept for work that needs GPUs, or "".
         drain_at_ms: When its planned drain begins, or null.
+        is_drained: Whether a drain keeps new tasks away, whatever its `state` is.
     """
 
     id: AgentId
@@ -109,6 +110,7 @@ class AgentRow(Struct, frozen=True):
     roles: str
     needs: str
     drain_at_ms: int | None
+    is_drained: bool
 
 
 class FrameworkRow(Struct, frozen=True):
@@ -230,6 +232,7 @@ def agent_row(registry: RegistryState, agent: AgentRecord, leader: LeaderState |
         roles=",".join(restriction.roles),
         needs="gpus" if restriction.needs_gpus else "",
         drain_at_ms=drain_at_ms,
+        is_drained=agent.drain is not None,
     )
 
 

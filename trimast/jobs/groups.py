@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from trimast.jobs.api import JobApi, has_finished
-from trimast.jobs.batches import submit_in_batches
+from trimast.jobs.batches import Outcome, submit_in_batches
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.errors import warn_about, warn_about_caveats
 from trimast.jobs.job import Job, description
@@ -36,6 +36,8 @@ def submit_all(
     Raises:
         ValueError: A job has no valid `command` or `items`. No job was submitted.
         SubmissionFailed: Some jobs were not accepted. It has the outcome of each job.
+        KeyboardInterrupt: Like any other exception that interrupts the submission, it gets a note
+            that names the accepted jobs, and the attribute `outcomes` for the jobs that were sent.
 
     Example::
 
@@ -50,22 +52,42 @@ def submit_all(
         except ValueError as error:
             raise ValueError(f"jobs[{position}]: {error}") from None
     addresses = as_addresses(masters)
-    outcomes: list[Job | Exception] = []
-    errors: list[str] = []
-    # A warning may be raised as an error, which must not interrupt the submission.
-    for position, outcome in enumerate(list(submit_in_batches(connect(masters), described))):
-        if isinstance(outcome, Exception):
-            outcomes.append(outcome)
-            errors.append(f"jobs[{position}]: {outcome}")
-        else:
-            warn_about(outcome)
-            outcomes.append(Job(outcome["name"], addresses, outcome["index"]))
+    responses: list[Outcome] = []
+    try:
+        # `extend` keeps what it has received if the iterator raises.
+        responses.extend(submit_in_batches(connect(masters), described))
+        for response in responses:
+            if not isinstance(response, Exception):
+                warn_about(response)  # A warning may be raised as an error.
+    except BaseException as interruption:
+        _attach_outcomes(interruption, _to_handles(responses, addresses), len(described))
+        raise
+    outcomes = _to_handles(responses, addresses)
+    errors = [f"jobs[{at}]: {job}" for at, job in enumerate(outcomes) if isinstance(job, Exception)]
     if errors:
         message = (
             f"{len(errors)} of {len(outcomes)} jobs were not accepted; the first is {errors[0]}"
         )
         raise SubmissionFailed(message, outcomes)
     return [job for job in outcomes if isinstance(job, Job)]
+
+
+def _to_handles(responses: list[Outcome], addresses: tuple[str, ...]) -> list[Job | Exception]:
+    return [
+        response
+        if isinstance(response, Exception)
+        else Job(response["name"], addresses, response["index"])
+        for response in responses
+    ]
+
+
+def _attach_outcomes(error: BaseException, outcomes: list[Job | Exception], total: int) -> None:
+    vars(error)["outcomes"] = outcomes
+    if names := [job.name for job in outcomes if isinstance(job, Job)]:
+        error.add_note(
+            f"{len(names)} of {total} jobs were submitted, and continue; `outcomes` of this"
+            f" exception has their handles: {' '.join(names)}"
+        )
 
 
 def states(jobs: Iterable[Job | str]) -> dict[str, str]:

@@ -67,11 +67,13 @@ class Rule:
     BACKUPS_ON_AGENTS: Final = _RELEASE_2_1
     COPY_RUNNING_CHECKPOINTS: Final = _RELEASE_2_1
     DRILLS: Final = _RELEASE_2_1
+    DROP_OUTDATED_HOLDS: Final = _RELEASE_2_1
     END_TASKS_BY_DEADLINE: Final = _RELEASE_2_1
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
     LEASES: Final = _RELEASE_2_1
     LIMIT_GRACE_PERIODS: Final = _RELEASE_2_1
+    MEASURE_RUNS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
     REQUEUE_SCRIPTS: Final = _RELEASE_2_1
     SHARED_SETTINGS: Final = _RELEASE_2_1
@@ -87,6 +89,7 @@ CAPABILITIES: Final = {
 
 ADDED_RESPONSE_KEYS: Final = {
     "AgentDetails": {"awaited_results"},
+    "AgentRow": {"is_drained"},
     "AgentSummary": {"setup_problems"},
     "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
     "JobDetails": {"scarcity", "scarcity_note"},

@@ -184,6 +184,9 @@ class AgentRoutes:
             agent_id: The id of the agent.
         """
         agent = _find(call, agent_id)
+        if agent.drain is not None and not agent.is_reachable:
+            remedy = f"to undo that: trimast agent activate {agent.agent_id}"
+            raise ApiError(409, f"{agent.agent_id} is already drained, and offline; {remedy}")
         if body.at_ms is not None:
             await call.commit(PlanDrain(agent.agent_id, body.at_ms, body.deadline_ms))
             return

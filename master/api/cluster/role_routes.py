@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
-from trimast.master.api.pages import Listing
+from trimast.master.api.pages import ComputedListings, Listing
 from trimast.master.api.router import SETTINGS_BYTES_MAX, Call, Count, route
 from trimast.master.registry.cluster.roles import RoleSpec, change_from_fields
 from trimast.master.registry.records import RoleRecord
@@ -20,7 +20,6 @@ from trimast.model.framework import ROLE_SETTINGS, is_within_role
 from trimast.model.jobs.rules import CLUSTER, NO_RULES, RULE_NAMES, JobRules
 from trimast.model.units import DAY_MS
 from trimast.process.clock import wall_ms
-from trimast.process.event_loop import Slice, rest
 
 
 class Role(Struct, frozen=True):
@@ -60,6 +59,9 @@ class Role(Struct, frozen=True):
 
 
 class RoleRoutes:
+    def __init__(self) -> None:
+        self._usage = ComputedListings[UsageRow](key=lambda row: "/" + "\t".join(row.group))
+
     @route("GET", "/v1/roles", Verb.VIEW)
     async def list_roles(self, call: Call, *, name: str = "") -> Listing[Role]:
         """List the roles that are configured or in use. Each role is followed by its descendants.
@@ -135,15 +137,9 @@ class RoleRoutes:
             )
         except ValueError as error:
             raise ApiError(400, str(error)) from None
-        rows = []
-        part = Slice()
-        for row in usage_rows(call.registry, period, now_ms, by):
-            if row is not None:
-                rows.append(row)
-            if part.is_over:
-                await rest()
-                part = Slice()
-        return Listing(rows, key=lambda row: "/" + "\t".join(row.group), row=lambda row: row)
+        rows = usage_rows(call.registry, period, now_ms, by)
+        is_continued = bool(call.request.query.get("after"))
+        return await self._usage.list((period, by), rows, is_continued=is_continued)
 
 
 async def _change(call: Call, name: str, settings: dict[str, object]) -> None:

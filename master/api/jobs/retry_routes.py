@@ -25,6 +25,7 @@ from trimast.master.registry.checkpoints.rewinds import (
     RetryFromCheckpoint,
     RetryVersionFromCheckpoint,
 )
+from trimast.master.registry.jobs.dependencies import validate_dependencies
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.retries import RetryWithVersion, validate_new_version
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, validate_index
@@ -173,6 +174,12 @@ class RetryRoutes:
         name = job.info.name
         if refusal := validate_index(name, job, check_index):
             raise ApiError.from_refusal(refusal)
+        if error := validate_dependencies(call.registry.jobs, job):
+            raise ApiError(
+                409,
+                f"{show_name(call.registry, name)} would be cancelled again, because {error}; retry"
+                " that job, which also revives this one, or submit this one without it",
+            )
         only = await _select_like(call, job, body)
         info = _derive_version(call, job, body)
         command = _build_command(job, body, only, info)
@@ -207,7 +214,11 @@ def _build_command(
 
 def _describe(call: Call, job: JobRevision, *, is_changed: bool) -> RetryResult:
     warnings = warnings_about(call.leader.state, job.name) if is_changed else []
-    return RetryResult(show_name(call.registry, job.name), is_changed, job.version, warnings)
+    name = show_name(call.registry, job.name)
+    record = call.registry.jobs.records.get(job.name)
+    if record is not None and record.held:
+        warnings.append(f"it is held ({record.held}); to start it: trimast job release {name}")
+    return RetryResult(name, is_changed, job.version, warnings)
 
 
 def _find_listed(call: Call, name: str) -> JobRecord:

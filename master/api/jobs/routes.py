@@ -524,6 +524,8 @@ class JobRoutes:
         index = parse_number(job, number)
         instance = call.registry.jobs.instance(job.info.name, index)
         is_running = instance is not None and instance.is_running and not instance.stopping
+        if is_running and (error := _validate_restart(call, job, name)):
+            raise ApiError(409, f"cannot move {name}.{index}: {error}")
         if is_running and job.info.run.claims:
             raise ApiError(
                 409, f"{name}.{index} stays on the agent with its data; see: trimast volume list"
@@ -621,6 +623,19 @@ def find_revision(call: Call, name: JobName) -> JobRevision:
     return call.outcome.job
 
 
+def _validate_restart(call: Call, job: JobRecord, name: str) -> str | None:
+    """Return why no instance of an unfinished job would start again, or None."""
+    if job.cancelled:
+        return f"it is being cancelled; afterwards, run: trimast job retry {name}"
+    if job.schedule is not None:
+        return "it is a cron job; name one of its runs"
+    if job.held:
+        return f"it is held, so nothing would start again; first run: trimast job release {name}"
+    if not job.info.policy.is_service and not call.registry.jobs.number_running(job.info.name):
+        return f"no instance is running; see: trimast explain {name}"
+    return None
+
+
 async def _control(
     call: Call, name: str, action: JobAction, body: JobActionRequest
 ) -> JobActionResult:
@@ -628,6 +643,10 @@ async def _control(
     name = show_name(call.registry, job.info.name)
     if action in (JobAction.RESTART, JobAction.HOLD) and job.ended_at_ms is not None:
         raise ApiError(409, f"cannot {action} {name}: it has finished; see: trimast job retry")
+    if action is JobAction.RESTART and (error := _validate_restart(call, job, name)):
+        raise ApiError(409, f"cannot restart {name}: {error}")
+    if action is JobAction.HOLD and job.cancelled:
+        raise ApiError(409, f"cannot hold {name}: it is being cancelled")
     if action is JobAction.FORGET and job.ended_at_ms is None:
         raise ApiError(409, f"{name} has not finished; first run: trimast cancel {name}")
     if job.info.name not in call.registry.jobs.records:

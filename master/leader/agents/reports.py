@@ -163,7 +163,7 @@ def _on_new_state(state: LeaderState, applied: Applied, now_ms: int) -> list[Lea
     task = applied.task
     assert task is not None
     if not task.holds_resources:
-        state.ledger.release(task.agent_id, task.participant, applied.freed)
+        state.ledger.release(task.agent_id, task.account, applied.freed)
         state.allocator.pacer.give_ticket(task.participant, task.agent_id)
         state.offer_soon((task.agent_id,), now_ms)
     return [effect for report in applied.reports for effect in deliver(state, report, now_ms)]

@@ -12,9 +12,10 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.collections import drop_key
-from trimast.master.registry.records import Participant
+from trimast.master.registry.jobs.held import HeldByRole, change_held
+from trimast.master.registry.records import Account, Participant
 from trimast.model.framework import Offer
-from trimast.model.ids import AgentId, FrameworkId, OfferId
+from trimast.model.ids import AgentId, FrameworkId, JobName, OfferId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import Kind, is_plain, reserved_amounts
 from trimast.model.resources import NOTHING, Resources, total_of
@@ -56,7 +57,7 @@ class AgentAccount(Struct):
     used: Resources = NOTHING
     shrunk_to: Resources | None = None
     passed_by: dict[Participant, Resources] = field(default_factory=dict)
-    lost: dict[Participant, Resources] = field(default_factory=dict)
+    lost: dict[Account, Resources] = field(default_factory=dict)
 
     def assert_balanced(self) -> None:
         assert self.free + self.offered + self.promised + self.used == self.total
@@ -111,6 +112,7 @@ class OfferLedger(Struct):
         held: The scalar resources offered to, promised to and used by each framework, by role. This
             is the basis of fair sharing. Ranges and sets, such as ports, are per agent and left
                 out.
+        held_by_job: The part of `held` that each job has.
         idle: The free scalar resources that are reserved for each role, and its jobs' volumes.
         resized: The agents whose total or reachability has changed since the scheduler last looked.
     """
@@ -118,11 +120,13 @@ class OfferLedger(Struct):
     accounts: Accounts = field(default_factory=Accounts)
     open_offers: dict[OfferId, OpenOffer] = field(default_factory=dict)
     held: dict[FrameworkId, dict[str, Resources]] = field(default_factory=dict)
+    held_by_job: dict[JobName, HeldByRole] = field(default_factory=dict)
     idle: dict[str, Resources] = field(default_factory=dict)
     resized: dict[AgentId, None] = field(default_factory=dict)
     _volumes: Resources = NOTHING
     _freed: dict[AgentId, None] = field(default_factory=dict)
     _changed_holders: dict[Participant, None] = field(default_factory=dict)
+    _written_off: dict[JobName, None] = field(default_factory=dict)
     _changed_idle: dict[str, None] = field(default_factory=dict)
     _offers_of: dict[AgentId, dict[OfferId, None]] = field(default_factory=dict)
     _offers_to: dict[FrameworkId, dict[OfferId, None]] = field(default_factory=dict)
@@ -198,7 +202,13 @@ class OfferLedger(Struct):
         account.assert_balanced()
         return offer
 
-    def promise(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
+    def promise(
+        self,
+        agent_id: AgentId,
+        holder: Participant,
+        resources: Resources,
+        job: JobName | None = None,
+    ) -> None:
         """Hold free resources for a launch until the log has committed or refused it."""
         account = self.accounts[agent_id]
         self._take(account, resources)
@@ -207,7 +217,7 @@ class OfferLedger(Struct):
             account.passed_by.clear()  # Jobs have been served, so the next allocation is by share.
         else:
             account.passed_by.pop(holder, None)
-        self._hold(holder, resources)
+        self._hold(holder, resources, job)
         account.assert_balanced()
 
     def commit_promise(self, agent_id: AgentId, resources: Resources) -> None:
@@ -216,11 +226,17 @@ class OfferLedger(Struct):
         account.used += resources
         account.assert_balanced()
 
-    def cancel_promise(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
+    def cancel_promise(
+        self,
+        agent_id: AgentId,
+        holder: Participant,
+        resources: Resources,
+        job: JobName | None = None,
+    ) -> None:
         account = self.accounts[agent_id]
         account.promised -= resources
         self._give_back(agent_id, resources)
-        self._release(holder, resources)
+        self._release(holder, resources, job)
         account.assert_balanced()
         if account.shrunk_to is not None:
             self.set_total(agent_id, account.shrunk_to)
@@ -235,7 +251,7 @@ class OfferLedger(Struct):
             account.shrunk_to = account.shrunk_to - consumed + converted
         account.assert_balanced()
 
-    def release(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
+    def release(self, agent_id: AgentId, holder: Account, resources: Resources) -> None:
         """Move the resources of a finished task from used back to free."""
         account = self.accounts[agent_id]
         account.used -= resources
@@ -246,20 +262,21 @@ class OfferLedger(Struct):
             lost = account.lost[holder]
             account.lost[holder] = lost - lost.common(left)
             left -= lost.common(left)
-        self._release(holder, left)
+        self._release(holder.participant, left, holder.job)
         account.assert_balanced()
         if account.shrunk_to is not None:
             self.set_total(agent_id, account.shrunk_to)
 
-    def set_lost(self, agent_id: AgentId, lost: dict[Participant, Resources]) -> None:
+    def set_lost(self, agent_id: AgentId, lost: dict[Account, Resources]) -> None:
         """Count all that is used on an agent against shares, except for these scalar resources."""
         account = self.accounts[agent_id]
         if lost == account.lost:
             return
         for holder, amounts in account.lost.items():
-            self._hold(holder, amounts)
+            self._hold(holder.participant, amounts, holder.job)
         for holder, amounts in lost.items():
-            self._release(holder, amounts)
+            self._release(holder.participant, amounts, holder.job)
+        self._written_off |= {job: None for _, job in (*account.lost, *lost) if job is not None}
         account.lost = lost
         self.resized[agent_id] = None
 
@@ -301,6 +318,12 @@ class OfferLedger(Struct):
         self._changed_holders = {}
         return list(changed)
 
+    def take_written_off(self) -> list[JobName]:
+        """Return the jobs whose written-off tasks have changed since the last call."""
+        changed = self._written_off
+        self._written_off = {}
+        return list(changed)
+
     def take_freed(self) -> list[AgentId]:
         """Return the agents on which resources have become free since the last call."""
         freed = self._freed
@@ -335,12 +358,18 @@ class OfferLedger(Struct):
             if self.idle[role].is_empty:
                 del self.idle[role]
 
-    def _hold(self, holder: Participant, resources: Resources) -> None:
+    def _hold(self, holder: Participant, resources: Resources, job: JobName | None = None) -> None:
+        if job is not None:
+            change_held(self.held_by_job, job, holder.role, added=resources.amounts)
         held = self.held.setdefault(holder.framework_id, {})
         held[holder.role] = held.get(holder.role, NOTHING) + resources.amounts
         self._changed_holders[holder] = None
 
-    def _release(self, holder: Participant, resources: Resources) -> None:
+    def _release(
+        self, holder: Participant, resources: Resources, job: JobName | None = None
+    ) -> None:
+        if job is not None:
+            change_held(self.held_by_job, job, holder.role, removed=resources.amounts)
         held = self.held.get(holder.framework_id, {})
         left = held.get(holder.role, NOTHING) - resources.amounts
         if left.is_empty:

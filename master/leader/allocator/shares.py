@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from trimast.model.gpu_shares import GPU_MILLI
 from trimast.model.resources import NOTHING, Resources
 
 WHOLE_CLUSTER: Final = 1 << 40
@@ -49,6 +50,8 @@ def within(resources: Resources, allowed: Mapping[str, int]) -> Resources:
     if not is_reserved and any(allowed.get(name, 1) <= 0 for name in _NEEDED):
         return NOTHING
     cut = {name: min(milli, allowed.get(name, milli)) for name, milli in scalars}
+    if "gpus" in cut:  # The shares of jobs can leave a fraction of a limit, which no task can use.
+        cut["gpus"] -= cut["gpus"] % GPU_MILLI
     return Resources.of(cut, dict(resources.ranges), dict(resources.sets))
 
 

@@ -25,6 +25,7 @@ from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list
 from trimast.master.leader.served_users import is_served
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_free, usable_loads, usable_total
+from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import Participant, Restriction, TaskRecord
 from trimast.model.attributes import Attribute
@@ -354,9 +355,10 @@ def _assess_rules(snapshot: Snapshot, wanted: int) -> Verdict:
     if validate_job_rules(registry.job_rules, job):
         return Verdict(0, Obstacle.RULE)
     needed = job.run.template.resources
-    left = find_user_headroom(snapshot.cluster, record.user, job.policy.role)
+    left = find_user_headroom(snapshot.cluster, find_payer(registry, record), job.policy.role)
     # Only a service stops its own instances to make room. No room is reserved for other jobs.
-    freed = needed.amounts.times(snapshot.stopped if job.policy.is_service else 0)
+    stopped = snapshot.stopped if job.policy.is_service else 0
+    freed = needed.amounts.times(stopped + snapshot.replaced)
     allowed = {name: max(0, milli + freed.scalar_milli(name)) for name, milli in left.items()}
     return Verdict(times_within(needed, allowed, wanted))
 

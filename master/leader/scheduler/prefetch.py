@@ -26,6 +26,7 @@ from trimast.master.leader.scheduler.feasibility import (
 from trimast.master.leader.scheduler.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import (
@@ -174,7 +175,7 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
     if task.role != info.policy.role:  # Its resources count toward the job's former role.
         return False
     if state.registry.job_rules:
-        left = find_user_headroom(state, job.user, info.policy.role)
+        left = find_user_headroom(state, find_payer(state.registry, job), info.policy.role)
         if min(left.values(), default=0) < 0 or validate_job_rules(state.registry.job_rules, info):
             return False
     # One failure is enough: a broken agent would fail a whole queue before any backoff.

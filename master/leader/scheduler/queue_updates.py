@@ -26,6 +26,7 @@ from trimast.master.leader.scheduler.ready_agents import update_agent_index, upd
 from trimast.master.leader.scheduler.starvation import find_wait_start
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.cohorts import find_cohort
 from trimast.master.registry.jobs.dependencies import (
     is_blocked,
@@ -39,7 +40,6 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.services.targets import split_by_version
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import Dependency
-from trimast.model.resources import Resources
 
 REQUEUED_MAX: Final = 50
 """The most jobs to reassess, and the most to cancel, in one event loop iteration."""
@@ -142,14 +142,7 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     scheduler.backlog.deferred.pop(name, None)
     if job is not None and job.ended_at_ms is None and job.schedule is None:
         running = scheduler.number_running(name)
-        # Running instances count toward the user's share, whether or not others wait.
-        scheduler.queue.count_use(job.info, job.owner, running)
-        request = _find_largest_request(job)
-        use = JobUse(job.user, job.info.policy.role, request, running, job.info.time_limit_ms)
-        if scheduler.usage.set(name, use) and state.registry.job_rules:
-            # The user's other jobs may start now, even if no agent has gained room.
-            scheduler.searches.woken_at = -1
-            state.offer_soon((), now_ms)
+        _count_use(state, job, running, now_ms)
         is_wanted = _is_schedulable(state, job, now_ms)
         if is_wanted or name in scheduler.waiting.unschedulable:
             profile = _classify(state, job)
@@ -176,13 +169,27 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         scheduler.reservations.drop(name)
 
 
-def _find_largest_request(job: JobRecord) -> Resources:
-    """Return what any instance takes at most. During an update, some have earlier versions."""
-    largest = job.info.run.template.resources
-    for version in job.earlier_versions:
-        earlier = version.info.run.template.resources
-        largest += earlier - earlier.common(largest)
-    return largest
+def _count_use(state: LeaderState, job: JobRecord, running: int, now_ms: int) -> None:
+    """Count what a job holds toward the share and the limits of its user."""
+    use = None
+    if held := state.ledger.held_by_job.get(job.info.name):
+        payer = find_payer(state.registry, job)
+        use = JobUse(job.owner, payer, held, running, job.info.time_limit_ms)
+    if state.jobs.queue.count_use(job.info.name, use):
+        _wake_for_user_limits(state, now_ms)
+
+
+def _wake_for_user_limits(state: LeaderState, now_ms: int) -> None:
+    """Let the other jobs of a user start, even if no agent has gained room."""
+    if state.registry.job_rules:
+        state.jobs.searches.woken_at = -1
+        state.offer_soon((), now_ms)
+
+
+def on_grants_changed(state: LeaderState, now_ms: int) -> None:
+    """Requeue the shared jobs, whose submitters may have left their teams."""
+    requeue_soon(state, state.jobs.backlog, state.jobs.queue.usage.shared, now_ms)
+    _wake_for_user_limits(state, now_ms)
 
 
 def _begin_wait(state: LeaderState, job: JobRecord, now_ms: int) -> None:
@@ -310,6 +317,7 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     scheduler.reservations.now_ms = now_ms
     state.update_shares()
     update_agent_index(state)
+    scheduler.backlog.add(state.ledger.take_written_off())
     _rescale_if_due(state)
     _reassess_if_due(state, now_ms)
     _requeue_outdated(state, now_ms)  # Dependent jobs compete for what their dependency has freed.

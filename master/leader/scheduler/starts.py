@@ -275,7 +275,7 @@ def _promise(
         room = snapshot.rooms[agent_id]
         assignment = AgentAssignment(agent_id, tuple(started), tuple(room.ports), room.gpu_slots)
         needed = _times(info.run.template.resources, len(started), assignment.ports)
-        state.ledger.promise(agent_id, jobs_of(info.policy.role), needed)
+        state.ledger.promise(agent_id, jobs_of(info.policy.role), needed, info.name)
         starts.append(assignment)
         if info.policy.strategy is Strategy.BALANCE and len(snapshot.rooms) >= SAMPLE:
             state.jobs.agents.mark_freed(agent_id)  # The next sample has other agents.
@@ -359,12 +359,12 @@ def _settle_promises(
     # or its resources would stay held forever.
     for assignment in command.starts:
         kept = started.get(assignment.agent_id, [])
-        _settle_promise(ledger, command.role, assignment, needed, kept)
+        _settle_promise(ledger, command, assignment, needed, kept)
 
 
 def _settle_promise(
     ledger: OfferLedger,
-    role: str,
+    command: StartInstances,
     assignment: AgentAssignment,
     needed: Resources,
     started: list[TaskRecord],
@@ -379,7 +379,7 @@ def _settle_promise(
     unstarted = len(assignment.numbers) - len(started)
     if unstarted > 0:
         unused = _times(needed, unstarted, set(assignment.ports) - set(used_ports))
-        ledger.cancel_promise(assignment.agent_id, jobs_of(role), unused)
+        ledger.cancel_promise(assignment.agent_id, jobs_of(command.role), unused, command.job)
 
 
 def _times(needed: Resources, count: int, ports: Collection[int]) -> Resources:

@@ -111,7 +111,7 @@ def _find_allowance_ms(state: LeaderState, job: JobInfo) -> int:
     if limit_ms is None:
         return UNLIMITED_ALLOWANCE_MS
     # Waits follow the length of the running work, so that bounds the allowance.
-    usual_ms = state.jobs.usage.mean_time_limit_ms or UNLIMITED_ALLOWANCE_MS
+    usual_ms = state.jobs.queue.usage.mean_time_limit_ms or UNLIMITED_ALLOWANCE_MS
     # The wider a job is, the longer its reservation takes to fill, and the earlier it must begin.
     needed = job.run.template.resources.amounts.times(job.min_started)
     share = min(WHOLE_CLUSTER, dominant_share(needed.scalars, state.allocator.order.cluster))

@@ -21,7 +21,6 @@ from trimast.master.leader.scheduler.memory.proposals import (
 from trimast.master.leader.scheduler.memory.queue import JobQueue
 from trimast.master.leader.scheduler.memory.reservations import Reservations
 from trimast.master.leader.scheduler.memory.searches import Searches
-from trimast.master.leader.scheduler.memory.user_usage import UserUsage
 from trimast.master.leader.scheduler.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.leader.scheduler.memory.warm_agents import WarmAgents
 from trimast.master.leader.services.memory.rollouts import Rollouts, SurgeClocks
@@ -65,7 +64,6 @@ class JobScheduler(Struct):
 
     # The queue.
     queue: JobQueue = field(default_factory=JobQueue)
-    usage: UserUsage = field(default_factory=UserUsage)
     waiting: WaitingJobs = field(default_factory=WaitingJobs)
     backlog: RequeueBacklog = field(default_factory=RequeueBacklog)
     inheritance: Inheritance = field(default_factory=Inheritance)
@@ -157,8 +155,7 @@ class JobScheduler(Struct):
 
     def _forget(self, name: JobName) -> None:
         """Forget a finished job, so that a new job of the same name inherits nothing."""
-        self.queue.forget_use(name)
-        self.usage.set(name, None)
+        self.queue.count_use(name, None)
         self.waiting.forget(name)
         self.failing.forget(name)
         self.stops.covered.discard(name)

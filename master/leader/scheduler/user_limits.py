@@ -9,6 +9,7 @@ from trimast.master.leader.scheduler.memory.needs import Need
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.state import RegistryState
+from trimast.model.access import role_of_team
 from trimast.model.framework import is_within_role
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.rules import CLUSTER, list_rules
@@ -60,6 +61,8 @@ class UserLimitFilter:
         """Return False only if no job with this need can start. A service can make room."""
         if not user or need.is_service or not self._state.registry.job_rules:
             return True
+        if role_of_team(user) is not None:
+            return True  # Its jobs have various payers.
         if user not in self._headrooms:
             self._headrooms[user] = find_user_headroom(self._state, user, self._role)
         for name, left in self._headrooms[user].items():
@@ -69,7 +72,7 @@ class UserLimitFilter:
 
 
 def _count_usage(state: _State, user: str, scope: str) -> Counter[str]:
-    parts = list(state.jobs.usage.by_user.get(user, {}).items())
+    parts = list(state.jobs.queue.usage.by_payer.get(user, {}).items())
     for framework_id, held in state.ledger.held.items():
         if framework_id != JOBS and owner_of_framework(state.registry, framework_id) == user:
             for role, resources in held.items():

@@ -5,9 +5,9 @@ and directory in a store, and nothing of any member. See decision 171.
 """
 
 from trimast.master.registry.access.secrets import validate_member
-from trimast.master.registry.jobs.records import HoldCause
+from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.state import RegistryState
-from trimast.model.access import Grant, team_of, validate_run
+from trimast.model.access import Grant, role_of_team, team_of, validate_run
 from trimast.model.jobs.info import JobInfo
 
 
@@ -16,6 +16,18 @@ def choose_owner(state: RegistryState, info: JobInfo, user: str) -> str:
     if info.policy.is_shared and state.access.has_authority:
         return team_of(info.policy.role)
     return user
+
+
+def find_payer(state: RegistryState, job: JobRecord) -> str:
+    """Return the user or team under whose `user_limit` a job runs.
+
+    A shared job counts for its submitter, or sharing would double a limit. A submitter who has left
+    the team can no longer stop it, so it then counts for the team.
+    """
+    role = role_of_team(job.owner)
+    if role is None or validate_member(state, job.user, role) is not None:
+        return job.owner
+    return job.user
 
 
 def validate_sharing(state: RegistryState, info: JobInfo, user: str) -> str | None:

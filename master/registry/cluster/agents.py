@@ -16,6 +16,7 @@ from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Absence, AgentCopy, AgentRecord, AgentState, Drain
 from trimast.master.registry.results.holders import count_results_only_on
+from trimast.master.registry.runs import find_last_heard_ms
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import IdentityRecord
 from trimast.model.addresses import address_in
@@ -101,7 +102,7 @@ class AdmitAgent(Command):
             agent = replace(agent, absence=known.absence)
         else:
             agent = replace(agent, joined_ms=commit.clock_ms)
-        agent = self._with_incarnation(agent, known, commit.index)
+        agent = self._with_incarnation(state, agent, known, commit.index)
         agent = _with_machine_name(state, agent)
         if state.removed_agents.pop(self.agent_id, None) is not None:
             # Jobs may still list results on it, and its former incarnation is not known.
@@ -114,7 +115,7 @@ class AdmitAgent(Command):
         return APPLIED
 
     def _with_incarnation(
-        self, agent: AgentRecord, known: AgentRecord | None, index: int
+        self, state: RegistryState, agent: AgentRecord, known: AgentRecord | None, index: int
     ) -> AgentRecord:
         agent = replace(agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping)
         if known is None:
@@ -122,8 +123,13 @@ class AdmitAgent(Command):
         agent = replace(agent, copy=known.copy, machine_name=known.machine_name)
         if known.is_continued_by(self.incarnation, self.info):
             return replace(
-                agent, incarnation_index=known.incarnation_index, is_audit_due=known.is_audit_due
+                agent,
+                incarnation_index=known.incarnation_index,
+                is_audit_due=known.is_audit_due,
+                predecessor_heard_ms=known.predecessor_heard_ms,
             )
+        if state.follows(Rule.MEASURE_RUNS):
+            agent = replace(agent, predecessor_heard_ms=find_last_heard_ms(known, state.clock))
         return replace(agent, incarnation_index=index, is_audit_due=True)
 
     def __str__(self) -> str:

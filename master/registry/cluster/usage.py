@@ -70,11 +70,12 @@ def archive_days(months: Usage, days: Usage, clock: ClockReading) -> None:
 
 
 def archive_task(
-    months: Usage, use: UsageKey, amounts: Resources, start_ms: int, clock: ClockReading
+    months: Usage, use: UsageKey, amounts: Resources, run: tuple[int, int], clock: ClockReading
 ) -> None:
-    """Record what a task that finishes now has used before the days that `record_usage` counts."""
+    """Record what a task has used in a run before the days that `record_usage` counts."""
     skew_ms = count_skew_days(clock) * DAY_MS
-    end_ms = clock.clock_ms - RETENTION_DAYS * DAY_MS
+    start_ms, end_ms = run
+    end_ms -= RETENTION_DAYS * DAY_MS
     for month, ms in split_by_month(start_ms + skew_ms, end_ms + skew_ms):
         _add_to_month(months, month, use, amounts, ms)
 

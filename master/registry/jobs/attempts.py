@@ -15,6 +15,7 @@ from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.collections import add_to
@@ -142,6 +143,15 @@ class Attempt(Value):
         if self.changed_holders is None:
             return (self.agent_id,)
         return self.changed_holders
+
+    def measured_like(self, other: Attempt) -> Attempt:
+        return replace(
+            self,
+            ended_at_ms=other.ended_at_ms,
+            run_ms=other.run_ms,
+            peak_memory_bytes=other.peak_memory_bytes,
+            cpu_ms=other.cpu_ms,
+        )
 
     @property
     def is_success(self) -> bool:
@@ -464,6 +474,20 @@ class AttemptTable(Struct):
     def add_earlier(self, job: JobName, attempt: Attempt) -> None:
         """Record an attempt that decides nothing and has no output worth reading."""
         self.earlier[job] = (*self.earlier.get(job, ()), attempt)[-EARLIER_MAX:]
+
+    def revise(self, job: JobName, attempt: Attempt) -> None:
+        """Record an attempt that decides nothing. If it has a record, that keeps its reason."""
+        earlier = list(self.earlier.get(job, ()))
+        latest = self.latest(job, attempt.number)
+        if latest is not None and latest.attempt == attempt.attempt:
+            self.add(job, latest.measured_like(attempt))
+            return
+        for position, known in enumerate(earlier):
+            if (known.number, known.attempt) == (attempt.number, attempt.attempt):
+                earlier[position] = known.measured_like(attempt)
+                self.earlier[job] = tuple(earlier)
+                return
+        self.add_earlier(job, attempt)
 
     def compact(self, job: JobName) -> None:
         """Drop the agents and strings that no row refers to, once such agents are the majority."""

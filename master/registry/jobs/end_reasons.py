@@ -2,11 +2,13 @@
 
 from typing import Final
 
-from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame, EndReason
-from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
+from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome, stop_task
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import TaskId
+from trimast.model.releases import Rule
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
 
@@ -40,14 +42,38 @@ _FAILURES: Final = {
 _NOTHING_MEASURED: Final = RunSummary()
 
 
+def abandon_task(state: RegistryState, task_id: TaskId, reason: StopReason) -> TaskRecord:
+    """Stop a task for whose end no instance waits. Its agent may never report, so record it now."""
+    task = stop_task(state, task_id)
+    if state.follows(Rule.MEASURE_RUNS):
+        record = describe_unreported(state, task, reason)
+        state.jobs.attempts.revise(task.instance_id.job, record)
+    return task
+
+
+def describe_unreported(state: RegistryState, task: TaskRecord, stopping: StopReason) -> Attempt:
+    """Return the record of an attempt that ends without a report, as far as its run is known."""
+    run = state.run_of(task)
+    reason, message = _STOPS[stopping]
+    return Attempt(
+        number=task.instance_id.number,
+        attempt=task.instance_id.attempt,
+        agent_id=task.agent_id,
+        reason=reason,
+        ended_at_ms=state.clock.to_wall(run.end_ms),
+        run_ms=max(0, run.duration_ms),
+        message=message,
+    )
+
+
 def describe_attempt(
+    state: RegistryState,
     task: TaskRecord,
     update: StatusUpdate,
     outcome: AttemptOutcome,
     stopping: StopReason | None,
     at_ms: int,
     *,
-    clock_ms: ClusterMs,
     is_image_rejected: bool = False,
 ) -> Attempt:
     """Return the record of an attempt.
@@ -55,7 +81,6 @@ def describe_attempt(
     Args:
         stopping: Why the masters were stopping it. The agent does not know who ordered a kill.
         at_ms: The time of the commit. It bounds the end time, which is by the agent's clock.
-        clock_ms: The same time on the cluster clock.
         is_image_rejected: Whether it has failed only because its job is pinned to another image.
     """
     summary = update.summary or _NOTHING_MEASURED
@@ -75,9 +100,11 @@ def describe_attempt(
         message = f"a user killed it: {message}"
     ended_at_ms = min(at_ms, max(task.launched_at_ms, update.timestamp_ms))
     run_ms = summary.run_ms
-    if update.summary is None and reason is not EndReason.NEVER_STARTED:
-        ended_at_ms = at_ms
-        run_ms = clock_ms - task.launched_clock_ms
+    is_unmeasured = update.summary is None and reason is not EndReason.NEVER_STARTED
+    if is_unmeasured or (not run_ms and state.follows(Rule.MEASURE_RUNS)):
+        run = state.run_of(task, update)
+        ended_at_ms = state.clock.to_wall(run.end_ms)
+        run_ms = run.duration_ms
     start_error = update.start_error if reason is EndReason.NEVER_STARTED else None
     return Attempt(
         number=task.instance_id.number,

@@ -9,7 +9,13 @@ from trimast.master.registry.checkpoints.resumption import record_end
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from trimast.master.registry.jobs.end_reasons import TAG_MOVED, describe_attempt, explain_loss
+from trimast.master.registry.jobs.end_reasons import (
+    TAG_MOVED,
+    abandon_task,
+    describe_attempt,
+    describe_unreported,
+    explain_loss,
+)
 from trimast.master.registry.jobs.history import note_attempt, record_health
 from trimast.master.registry.jobs.images import record_digest
 from trimast.master.registry.jobs.lifecycle import (
@@ -27,7 +33,7 @@ from trimast.master.registry.jobs.lifecycle import (
 from trimast.master.registry.jobs.records import HoldCause, Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.volumes import note_written
 from trimast.master.registry.outcome import Applied, Outcome, refused
-from trimast.master.registry.records import Participant, TaskRecord
+from trimast.master.registry.records import Account, TaskRecord
 from trimast.master.registry.services.surges import abandon_outgoing
 from trimast.master.registry.services.targets import move_to_version
 from trimast.master.registry.state import RegistryState
@@ -55,7 +61,7 @@ class UpdateInstanceStatuses(JobCommand):
     expects_copies: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        freed: list[tuple[AgentId, Participant, Resources]] = []
+        freed: list[tuple[AgentId, Account, Resources]] = []
         stopped: list[TaskRecord] = []
         taken: list[StatusUpdate] = []
         successors: list[TaskId] = []
@@ -81,9 +87,9 @@ class UpdateInstanceStatuses(JobCommand):
                 _await_copies(state, task, commit.at_ms)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)
-                released = state.drop_task(task)
+                released = state.drop_task(task, update)
                 if next_id is None:
-                    freed.append((task.agent_id, task.participant, released))
+                    freed.append((task.agent_id, task.account, released))
                 else:
                     successors.append(next_id)
                     # After any other terminal state, the agent returns the successor.
@@ -195,12 +201,14 @@ def _finish_attempt(
     instance = state.jobs.instance(name, number)
     if job is None or task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
-    describe = partial(
-        describe_attempt, task, update, clock_ms=state.clock_ms, is_image_rejected=is_image_rejected
-    )
+    describe = partial(describe_attempt, state, task, update, is_image_rejected=is_image_rejected)
     if instance is None:  # Another attempt has produced the result.
         latest = state.jobs.attempts.latest(name, number)
-        if latest is not None and latest.attempt < attempt:
+        if state.follows(Rule.MEASURE_RUNS):
+            state.jobs.attempts.revise(
+                name, describe(AttemptOutcome.KILLED, StopReason.DONE, at_ms)
+            )
+        elif latest is not None and latest.attempt < attempt:
             record = describe(AttemptOutcome.KILLED, StopReason.DONE, at_ms)
             state.jobs.attempts.add_earlier(name, record)
         return []
@@ -321,12 +329,14 @@ def _finish_replaced_attempt(
     If it succeeded after all, the instance is done and the replacement is stopped.
     """
     if not record.is_success or job.info.policy.is_service or job.info.policy.is_gang:
+        if state.follows(Rule.MEASURE_RUNS):
+            state.jobs.attempts.revise(job.info.name, record)
         return []
     replacement = task_id_of(job.info.name, record.number, instance.attempt)
+    state.jobs.attempts.add(job.info.name, record)
     stopped: list[TaskRecord] = []
     if instance.is_running:
-        stopped.append(stop_task(state, replacement))
-    state.jobs.attempts.add(job.info.name, record)
+        stopped.append(abandon_task(state, replacement, StopReason.DONE))
     state.jobs.set_instance(job.info.name, record.number, None)
     record_end(state, job, record, fence=fence)
     state.jobs.put(job.with_success(record.number, fence), at_ms)
@@ -395,7 +405,7 @@ class StopInstances(JobCommand):
             task = state.task_of_instance(self.job, number)
             stopped.append(stop_task(state, task.info.task_id))
             if self.reason is StopReason.LOST:
-                job = give_up_attempt(state, job, number, instance, task=task, at_ms=commit.at_ms)
+                job = give_up_attempt(state, job, number, instance, task)
             else:
                 stopping = replace(instance, stopping=self.reason)
                 state.jobs.set_instance(self.job, number, stopping)
@@ -440,7 +450,6 @@ def give_up_attempt(
     number: int,
     instance: Instance,
     task: TaskRecord,
-    at_ms: int,
 ) -> JobRecord:
     """Reschedule the instance of a lost task and return the updated job.
 
@@ -459,15 +468,7 @@ def give_up_attempt(
         lost = replace(lost, reason=EndReason.LOST)
     step = next_step(job.info, number, instance, lost)
     state.jobs.set_instance(job.info.name, number, None)
-    record = Attempt(
-        number=number,
-        attempt=instance.attempt,
-        agent_id=task.agent_id,
-        reason=EndReason.LOST,
-        ended_at_ms=at_ms,
-        run_ms=max(0, lost.ran_ms),
-        message=message,
-    )
+    record = replace(describe_unreported(state, task, StopReason.LOST), message=message)
     state.jobs.attempts.add(job.info.name, record)
     record_end(state, job, record, fence=task.fence)
     if step is Result.FAILED and _keeps_failure(job, number, instance):

@@ -113,7 +113,7 @@ class StartInstances(JobCommand):
                 instance = waiting.pop(number, None)
                 if instance is None:
                     replaced.remove(number)
-                    job, instance = _give_up_predecessor(state, job, number, commit)
+                    job, instance = _give_up_predecessor(state, job, number)
                 task = start_attempt(
                     state,
                     job,
@@ -141,13 +141,13 @@ class StartInstances(JobCommand):
 
 
 def _give_up_predecessor(
-    state: RegistryState, job: JobRecord, number: int, commit: Commit
+    state: RegistryState, job: JobRecord, number: int
 ) -> tuple[JobRecord, Instance]:
     """End the running attempt of an instance, and return the job and the waiting instance."""
     running = state.jobs.instances[job.info.name][number]
     task = state.task_of_instance(job.info.name, number)
     stop_task(state, task.info.task_id)
-    job = give_up_attempt(state, job, number, running, task=task, at_ms=commit.at_ms)
+    job = give_up_attempt(state, job, number, running, task)
     return job, state.jobs.instances[job.info.name][number]
 
 

@@ -52,6 +52,7 @@ from trimast.master.registry.services.routes import validate_routes
 from trimast.master.registry.services.surges import revert_surges
 from trimast.master.registry.services.targets import next_version
 from trimast.master.registry.state import RegistryState
+from trimast.model.access import validate_run
 from trimast.model.gpu_shares import share_in
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
@@ -129,6 +130,8 @@ class SubmitJob(JobCommand):
         if known.info == info and not pulls:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         known = replace(known, request_id=self.request_id)
+        if not validate_run(known.owner, state.access.grant_of(known.owner), info.policy.role, ()):
+            known = _drop_hold(state, known, HoldCause.PERMISSIONS)
         return change_job(
             state, known, info, commit.at_ms, pulls=pulls, pinned_image=self.pinned_image
         )
@@ -250,6 +253,13 @@ class SubmitJob(JobCommand):
         return max(self.SINCE, find_required_version(self.info))
 
 
+def _drop_hold(state: RegistryState, job: JobRecord, *outdated: HoldCause) -> JobRecord:
+    """Return the job without its hold, if that has one of these causes."""
+    if job.hold_cause not in outdated or not state.follows(Rule.DROP_OUTDATED_HOLDS):
+        return job
+    return _without_missed_runs(replace(job, held="", stored_hold_cause=None), state.at_ms)
+
+
 def validate_index(name: JobName, job: JobRecord | None, expected: int | None) -> Refused | None:
     """Return a refusal if the precondition of an update does not hold."""
     actual = 0 if job is None else job.modify_index
@@ -338,6 +348,9 @@ class ControlJob(JobCommand):
             return APPLIED
         if changed == job:
             return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.action}")
+        is_over = bool(job.cancelled) or job.ended_at_ms is not None
+        if self.action is JobAction.RETRY and is_over:
+            changed = _drop_hold(state, changed, HoldCause.USER, HoldCause.PERMISSIONS)
         is_rollout = self.action is JobAction.RESTART and uses_rolling_restart(job)
         if is_rollout and not job.is_updating:
             changed = replace(changed, progress=RolloutProgress(commit.clock_ms))
@@ -552,7 +565,7 @@ class FinishUpdate(JobCommand):
             info = with_version(job.info, good.info)
             job = replace(job, info=info, version=good.number, good=None, rejected=job.info)
             job = with_update_error(job, error, is_stopped=False)
-            job, stopped = revert_surges(state, job, commit.at_ms)
+            job, stopped = revert_surges(state, job)
             _reset_backoff(state.jobs, job)
         if not job.is_updating:
             if self.error and job.progress is not None:

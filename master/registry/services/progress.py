@@ -72,7 +72,7 @@ class FinishRestart(JobCommand):
             error = f"the restart has failed: {self.error}"
             job = with_update_error(job, error, is_stopped=True)
             job = replace(job, restart_before=0)
-            job, stopped = revert_surges(state, job, commit.at_ms)
+            job, stopped = revert_surges(state, job)
         state.jobs.put(replace(job, progress=None), commit.at_ms)
         return Applied(tasks=tuple(stopped))
 

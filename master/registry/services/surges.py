@@ -9,8 +9,8 @@ from enum import StrEnum
 from msgspec.structs import replace
 
 from trimast.master.registry.command import Commit
-from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from trimast.master.registry.jobs.end_reasons import abandon_task, describe_unreported
 from trimast.master.registry.jobs.lifecycle import stop_task
 from trimast.master.registry.jobs.records import Instance, JobRecord, Outgoing, StopReason
 from trimast.master.registry.outcome import Applied, Outcome, refused
@@ -74,7 +74,7 @@ class SurgeInstances(JobCommand):
                 case SurgeStep.RETIRE:
                     stopped += abandon_outgoing(state, self.job, number)
                 case SurgeStep.REVERT if not instance.is_running:
-                    job, _ = revert_surge(state, job, number, commit.at_ms)
+                    job, _ = revert_surge(state, job, number)
                 case _:
                     pass
         state.jobs.put(job, commit.at_ms)
@@ -99,16 +99,15 @@ def abandon_outgoing(state: RegistryState, name: JobName, number: int) -> list[T
     """End the surge of an instance, if it has one, and return the task to stop."""
     task = outgoing_task(state, name, number)
     instance = state.jobs.instance(name, number)
-    if instance is not None and instance.outgoing is not None:
-        state.jobs.set_instance(name, number, instance.without_outgoing())
+    if instance is None or instance.outgoing is None:
+        return []
+    state.jobs.set_instance(name, number, instance.without_outgoing())
     if task is None:
         return []
-    return [stop_task(state, task.info.task_id)]
+    return [abandon_task(state, task.info.task_id, instance.outgoing.reason)]
 
 
-def revert_surges(
-    state: RegistryState, job: JobRecord, at_ms: int
-) -> tuple[JobRecord, list[TaskRecord]]:
+def revert_surges(state: RegistryState, job: JobRecord) -> tuple[JobRecord, list[TaskRecord]]:
     """Return to all outgoing attempts that have the job's version, as `revert_surge` does."""
     name = job.info.name
     stopped: list[TaskRecord] = []
@@ -119,13 +118,13 @@ def revert_surges(
             continue
         outgoing = instance.outgoing
         if outgoing is not None and outgoing.version == job.version:
-            job, newer = revert_surge(state, job, number, at_ms)
+            job, newer = revert_surge(state, job, number)
             stopped += newer
     return job, stopped
 
 
 def revert_surge(
-    state: RegistryState, job: JobRecord, number: int, at_ms: int
+    state: RegistryState, job: JobRecord, number: int
 ) -> tuple[JobRecord, list[TaskRecord]]:
     """Make the outgoing attempt the current one again, unless it is being stopped.
 
@@ -141,15 +140,7 @@ def revert_surge(
     if instance.is_running:
         newer = stop_task(state, task_id_of(name, number, instance.attempt))
         stopped.append(newer)
-        run_ms = max(0, state.clock_ms - newer.launched_clock_ms)
-        record = Attempt(
-            number=number,
-            attempt=instance.attempt,
-            agent_id=newer.agent_id,
-            reason=EndReason.UPDATED,
-            ended_at_ms=at_ms,
-            run_ms=run_ms,
-        )
+        record = describe_unreported(state, newer, StopReason.UPDATED)
         state.jobs.attempts.add_earlier(name, replace(record, message="its job was rolled back"))
     restored = Instance(instance.outgoing.attempt, version=instance.outgoing.version)
     if restored.version == instance.version:

@@ -120,7 +120,7 @@ def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Partic
     if leader is None:
         return used
     for account in leader.ledger.accounts.touched():
-        for holder, lost in account.lost.items():
+        for (holder, _job), lost in account.lost.items():
             # The tasks may have terminated without the leader having handled it yet.
             before = used.get(holder, NOTHING)
             used[holder] = before - before.common(lost)

@@ -10,8 +10,9 @@ from itertools import product
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from trimast.master.registry.clock import ClockReading
+from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.cluster.usage import (
     FIRST_DATE,
     RETENTION_DAYS,
@@ -21,6 +22,7 @@ from trimast.master.registry.cluster.usage import (
     split_by_day,
     split_by_month,
 )
+from trimast.master.registry.runs import measure_run
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import ancestor_roles
 from trimast.model.resources import Resources
@@ -117,10 +119,12 @@ def usage_rows(
         for use, used_seconds in uses.items():
             add(use, day, used_seconds)
             yield None
-    end_ms = min(period.stop * DAY_MS, _align_to_dates(clock, now_ms - clock.skew_ms))
+    now = replace(clock, clock_ms=ClusterMs(now_ms - clock.skew_ms))
     for task in running:
-        start_ms = max(period.start * DAY_MS, _align_to_dates(clock, task.launched_clock_ms))
         if task.holds_resources:
+            run = measure_run(task, registry.agents.get(task.agent_id), now, last=None)
+            start_ms = max(period.start * DAY_MS, _align_to_dates(clock, run.start_ms))
+            end_ms = min(period.stop * DAY_MS, _align_to_dates(clock, run.end_ms))
             use = registry.usage_key_of(task)
             for day, ms in _split(start_ms, end_ms, by):
                 add(use, day, task.info.resources.amounts, ms / 1000)

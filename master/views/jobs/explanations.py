@@ -41,6 +41,7 @@ from trimast.master.leader.scheduler.user_limits import list_user_limits
 from trimast.master.leader.services.deadlines import UNAVAILABLE, fails_at_ms
 from trimast.master.leader.services.health import count_stoppable
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.jobs.dependencies import pending_dependencies, pending_inputs
 from trimast.master.registry.jobs.records import JobRecord
@@ -320,7 +321,7 @@ def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
             )
             return limits_against(state, job.policy.role, needed) or [reserved]
         case Obstacle.USER_LIMIT:
-            user = state.registry.jobs.records[job.name].user
+            user = find_payer(state.registry, state.registry.jobs.records[job.name])
             return [
                 f"{user or 'its user'} uses {milli_text(used)} of {milli_text(limit)} {name} under"
                 f" the --user-limit of {describe_scope(scope)}"

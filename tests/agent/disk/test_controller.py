@@ -15,7 +15,7 @@ from tests.harness.agent.one_agent import AGENT, KEY, on_disk, said, started, ta
 from tests.harness.agent.sandbox_files import get_file, make_deep
 from tests.harness.callers import authenticate_as
 from trimast.agent.core.events import RunTasks
-from trimast.agent.disk import controller, finished
+from trimast.agent.disk import controller, finished, policy
 from trimast.agent.disk.deletions import DeletionRecord
 from trimast.agent.disk.jobs import READ_GRACE_MS
 from trimast.agent.sandbox import output_routes, trash, volumes
@@ -331,6 +331,23 @@ def test_a_sandbox_that_cannot_be_measured_is_over_its_limit(
     make_deep(start_task(rig), 4)
     rig.collect()
     assert "cannot be measured" in rig.stops[0].over.reason
+
+
+@pytest.mark.parametrize("has_grown", [True, False])
+def test_a_slow_writer_is_stopped_at_last_but_not_a_large_task(rig, monkeypatch, has_grown):
+    monkeypatch.setattr(policy, "HORIZON_S", 0)
+    box = start_task(rig)
+    write(box, early=70)
+    rig.foreign = 10
+    rig.collect()
+    for step in range(19):
+        if has_grown:
+            write(box, **{f"part{step}": 1})
+        else:
+            rig.foreign += 1
+        assert rig.stops == []
+        rig.collect()
+    assert ["had grown most" in stop.over.reason for stop in rig.stops[:1]] == [True] * has_grown
 
 
 def test_another_program_stops_no_task_whose_last_writes_were_not_measured(rig: Rig) -> None:

@@ -1,5 +1,6 @@
 """The three thresholds, on a disk of 1,000 units with a reserve of 10."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from trimast.agent.disk.policy import (
     Refuse,
     Row,
     Stop,
+    StopCause,
     Thresholds,
     decide,
     find_thresholds,
@@ -115,6 +117,16 @@ def test_another_program_stops_no_quiet_task_and_bars_no_small_user() -> None:
     assert act(15, row("a", Kind.TASK, 5)) == []
 
 
+@pytest.mark.parametrize(
+    ("free", "lost", "stopped"), [(9, 90, ["stop a2"]), (10, 90, []), (9, 91, [])]
+)
+def test_on_a_full_disk_slow_writers_are_stopped_if_they_explain_half(free, lost, stopped):
+    grown = {"a1": 14, "a2": 16, "b1": 15}
+    rows = [Row(key, key[0], Kind.TASK, Size(1), grown=Size(size)) for key, size in grown.items()]
+    actions = decide(Size(free, MANY), rows, LIMITS, Size(lost))
+    assert [f"stop {action.row.key}" for action in actions if isinstance(action, Stop)] == stopped
+
+
 def test_an_unfinished_job_loses_results_only_below_the_reserve() -> None:
     rows = [row(f"a{age}", Kind.RESULT, 15, age)._replace(is_needed=True) for age in range(66)]
     assert act(10, *rows) == ["refuse a"]
@@ -123,7 +135,8 @@ def test_an_unfinished_job_loses_results_only_below_the_reserve() -> None:
 
 def test_inodes_follow_the_same_rules() -> None:
     task = Row("a", "a", Kind.TASK, Size(0, 960), growth=Size(0, 5))
-    assert decide(Size(1_000, 40), [task], LIMITS) == [Stop(task, False), Refuse("a", task.size)]
+    actions = decide(Size(1_000, 40), [task], LIMITS)
+    assert actions == [Stop(task, StopCause.FASTEST), Refuse("a", task.size)]
 
 
 def test_without_a_reserve_only_its_own_limit_stops_a_task() -> None:

@@ -104,8 +104,10 @@ def test_a_trampoline_whose_launcher_dies_runs_nothing(tmp_path: Path) -> None:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with ours, theirs:
         command = f"exec {program} {trampoline.CHANNEL}<&0"
-        process = subprocess.Popen(command, shell=True, stdin=theirs.fileno())
-    assert process.wait() == trampoline.NOT_STARTED
+        process = subprocess.Popen(
+            command, shell=True, stdin=theirs.fileno(), start_new_session=True
+        )
+    assert process.wait() == -trampoline.NOT_STARTED
 
 
 def test_a_large_environment_arrives(shared_held: Rig) -> None:

@@ -26,6 +26,7 @@ from trimast.model.agent_link import LinkId, Ping, Pong, Welcome
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId, MasterId, OfferId, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.releases import COMMAND_VERSION
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusSource, StatusUpdate
@@ -274,6 +275,10 @@ class LedCluster:
                 assert (account.shrunk_to or account.total) == self.registry.total_on(agent_id)
         used = total_of(used.amounts for used in self.registry.used.values())
         assert total_of(map(self.registry.held_by, self.registry.held)) == used
+        ledger = self.leader.state.ledger
+        for books in (self.registry, ledger):
+            of_jobs = (amounts for held in books.held_by_job.values() for _, amounts in held)
+            assert total_of(of_jobs) == total_of(books.held.get(JOBS, {}).values())
 
 
 def updates_in(effects: Sequence[fx.LeaderEffect]) -> list[StatusUpdate]:

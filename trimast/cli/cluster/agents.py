@@ -61,9 +61,10 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
         empty_message = "no agents match"
     else:
         empty_message = "no agents; add one: trimast join --help"
+    drain_columns = ("drain_at_ms", "is_drained") if as_json else ("drain_at",)
     print_rows(
         [_to_cells(row, as_json=as_json) for row in rows],
-        (*COLUMNS, "drain_at_ms" if as_json else "drain_at"),
+        (*COLUMNS, *drain_columns),
         as_json=as_json,
         empty_message=empty_message,
         optional_columns=(*OPTIONAL_COLUMNS, "drain_at"),
@@ -77,6 +78,8 @@ def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
     cells: dict[str, object] = dict(row)
     drain_at_ms = row["drain_at_ms"]
     cells["drain_at"] = _format_local_time(drain_at_ms) if drain_at_ms else ""
+    if row.get("is_drained") and row["state"] != "draining" and not as_json:
+        cells["state"] = f"{row['state']}, drained"
     usage = row.get("usage")
     if usage and not as_json:
         cells["usage"] = _format_usage(usage)

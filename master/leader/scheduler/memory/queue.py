@@ -1,7 +1,6 @@
 """Orders the jobs that have waiting instances, and groups them into classes."""
 
 from bisect import bisect_left, insort
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -15,7 +14,8 @@ from trimast.master.leader.allocator.role_tree import PAST_USAGE_SCALE
 from trimast.master.leader.allocator.shares import dominant_share
 from trimast.master.leader.scheduler.memory.need_tree import END, IsMet, Key, Node
 from trimast.master.leader.scheduler.memory.needs import Need
-from trimast.master.registry.collections import add_to, drop_key
+from trimast.master.leader.scheduler.memory.user_usage import JobUse, UserUsage, has_shrunk
+from trimast.master.registry.collections import drop_key
 from trimast.master.registry.jobs.cohorts import Band, Cohort
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
@@ -85,15 +85,6 @@ class Bookmark(JobClass, eq=False, kw_only=True):
     band: Band
 
 
-class _Use(NamedTuple):
-    """The running instances of a job."""
-
-    role: str
-    user: str
-    per_instance: Resources
-    instances: int
-
-
 @dataclass(slots=True)
 class JobQueue:
     """The waiting jobs of each role, by priority, their user's share, their rank, and their age.
@@ -114,6 +105,7 @@ class JobQueue:
     ordering: QueuePolicy = QueuePolicy.SHARE
     cluster: dict[str, int] = field(default_factory=dict)
     work: int = field(default=0, compare=False)
+    usage: UserUsage = field(default_factory=UserUsage)
     _trees: dict[tuple[str, Section], Node] = field(default_factory=dict)
     """The trees, by role and section."""
     _lanes: dict[tuple[str, str], dict[_LaneId, Node]] = field(default_factory=dict)
@@ -123,9 +115,6 @@ class JobQueue:
     """The class and the log index of each job."""
     _bookmarks: dict[Band, Bookmark] = field(default_factory=dict)
     _queued: int = 0
-    _uses: dict[JobName, _Use] = field(default_factory=dict)
-    _usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
-    """The thousandths that are in use, by role and user."""
     _past_shares: dict[tuple[str, str], int] = field(default_factory=dict)
     _unmoved: dict[tuple[str, str], None] | None = None
     """The roles and users whose share has changed within `batch_moves`, or None outside of it."""
@@ -231,14 +220,16 @@ class JobQueue:
             bookmark.members.clear()
             self._move_class(bookmark)
 
-    def count_use(self, job: JobInfo, user: str, running: int) -> None:
-        """Update the user's share with the number of running instances of a job."""
-        use = _Use(job.policy.role, user, job.run.template.resources, running)
-        self._set_use(job.name, use if running else None)
-
-    def forget_use(self, job: JobName) -> None:
-        """Remove a job's instances from the share of its user."""
-        self._set_use(job, None)
+    def count_use(self, job: JobName, use: JobUse | None) -> bool:
+        """Update the shares with the use of a job. Return whether its payer may now use less."""
+        if use == self.usage.uses.get(job):
+            return False
+        before = self.usage.replace(job, use)
+        if self.ordering is QueuePolicy.SHARE:
+            uses = filter(None, (before, use))
+            for role, owner in {(role, each.owner): None for each in uses for role, _ in each.held}:
+                self._move_user(role, owner)
+        return before is not None and has_shrunk(before, use)
 
     @contextmanager
     def batch_moves(self) -> Iterator[None]:
@@ -267,8 +258,8 @@ class JobQueue:
         self.cluster = dict(cluster)
         if self.ordering is QueuePolicy.NEED:
             return [job_class.head for job_class in self.classes]
-        names = sorted(self._uses.keys() & self._entries.keys())
-        for key in sorted(self._usage.keys() & self._lanes.keys()):
+        names = sorted(self.usage.uses.keys() & self._entries.keys())
+        for key in sorted(self.usage.by_owner.keys() & self._lanes.keys()):
             for lane_id, lane in self._lanes[key].items():
                 if lane_id.section is Section.UNREAD:
                     self._move_lane(lane_id, lane, self._share_of(*key))  # It has no job to add.
@@ -307,7 +298,7 @@ class JobQueue:
         first = self.tree_of(role).key
         if first == END or first[-1] == job.name:
             return True
-        use = self._uses.get(job.name)
+        use = self.usage.uses.get(job.name)
         running = use.instances if use else 0
         rival, _ = self._entries[first[-1]]
         user = self._lane_user(user)
@@ -315,23 +306,6 @@ class JobQueue:
         freed = NOTHING if rival.lane_id.user == user else job.run.template.resources
         share = self._share_of(role, user, freed)
         return (-job.policy.priority, share, self._rank(job, running - 1), index, job.name) < first
-
-    def _set_use(self, job: JobName, use: _Use | None) -> None:
-        before = self._uses.get(job)
-        if use == before or self.ordering is not QueuePolicy.SHARE:
-            return
-        if before is not None:
-            del self._uses[job]
-            self._add_usage(before, -1)
-        if use is not None:
-            self._uses[job] = use
-            self._add_usage(use, 1)
-        for changed in filter(None, (before, use)):
-            self._move_user(changed.role, changed.user)
-
-    def _add_usage(self, use: _Use, sign: int) -> None:
-        for name, milli in use.per_instance.scalars:
-            add_to(self._usage, (use.role, use.user), name, sign * use.instances * milli)
 
     def _move_class(self, job_class: JobClass) -> None:
         """Put a class where its first job belongs, or drop it if it has none."""
@@ -376,9 +350,9 @@ class JobQueue:
         return ""  # The other policies do not tell users apart.
 
     def _share_of(self, role: str, user: str, freed: Resources = NOTHING) -> int:
-        usage = self._usage.get((role, user))
+        usage = self.usage.by_owner.get((role, user))
         share = self._past_shares.get((role, user), 0)
-        if usage is None:
+        if usage is None or self.ordering is not QueuePolicy.SHARE:
             return share
         held = ((name, milli - freed.scalar_milli(name)) for name, milli in usage.items())
         return share + dominant_share(held, self.cluster)

@@ -26,7 +26,7 @@ def test_an_instance_that_has_finished_keeps_its_place() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent())
     cluster.submit(count=2)
-    cluster.registry.drop_task(cluster.registry.tasks[TaskKey(JOBS, TaskId("job.0.0"))])
+    cluster.registry.drop_task(cluster.registry.tasks[TaskKey(JOBS, TaskId("job.0.0"))], None)
     assert peers_of(cluster.registry, cluster.job(), 0, lambda _agent: "h") == ("", "h")
 
 

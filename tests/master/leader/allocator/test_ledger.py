@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
-from trimast.master.registry.records import Participant
+from trimast.master.registry.records import Account, Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.jobs.info import JOBS
@@ -38,7 +38,7 @@ def test_resources_return_to_free_after_a_task() -> None:
     ledger.promise(AGENT, HOLDER, PART)
     ledger.commit_promise(AGENT, PART)
     assert ledger.accounts[AGENT].used == PART
-    ledger.release(AGENT, HOLDER, PART)
+    ledger.release(AGENT, Account(HOLDER), PART)
     assert ledger.accounts[AGENT].free == TOTAL
     assert ledger.held_by_framework(FRAMEWORK) == NOTHING
 
@@ -61,7 +61,7 @@ def test_a_task_can_hold_only_ports() -> None:
     ports = Resources.of({}, {"ports": [(3, 4)]})
     ledger.promise(AGENT, HOLDER, ports)
     ledger.commit_promise(AGENT, ports)
-    ledger.release(AGENT, HOLDER, ports)
+    ledger.release(AGENT, Account(HOLDER), ports)
     assert ledger.accounts[AGENT].free == TOTAL
 
 
@@ -126,7 +126,7 @@ class AnyMoves(RuleBasedStateMachine):
     @precondition(lambda self: self.used)
     @rule()
     def finish_one(self) -> None:
-        self.ledger.release(AGENT, HOLDER, self.used.pop())
+        self.ledger.release(AGENT, Account(HOLDER), self.used.pop())
 
     @invariant()
     def sums_balance(self) -> None:
@@ -222,14 +222,14 @@ def a_ledger_with_two_tasks() -> OfferLedger:
 def test_what_a_shrunk_agent_has_lost_does_not_become_free() -> None:
     ledger = a_ledger_with_two_tasks()
     ledger.set_total(AGENT, PART)
-    ledger.release(AGENT, HOLDER, PART)
+    ledger.release(AGENT, Account(HOLDER), PART)
     assert ledger.accounts[AGENT].free == NOTHING
 
 
 def test_lost_tasks_count_for_no_share_until_their_agent_returns() -> None:
     ledger = a_ledger_with_two_tasks()
-    ledger.set_lost(AGENT, {HOLDER: PART})
-    ledger.release(AGENT, OTHER, PART)
+    ledger.set_lost(AGENT, {Account(HOLDER): PART})
+    ledger.release(AGENT, Account(OTHER), PART)
     assert ledger.held == {}
     ledger.set_lost(AGENT, {})
     assert ledger.held_by(HOLDER) == PART
@@ -242,7 +242,7 @@ MOVES: dict[str, Callable[[OfferLedger], object]] = {
     "commit": lambda ledger: ledger.commit_promise(AGENT, PART),
     "cancel": lambda ledger: ledger.cancel_promise(AGENT, HOLDER, PART),
     "convert": lambda ledger: ledger.convert(AGENT, PART, PART),
-    "release": lambda ledger: ledger.release(AGENT, HOLDER, PART),
+    "release": lambda ledger: ledger.release(AGENT, Account(HOLDER), PART),
 }
 
 

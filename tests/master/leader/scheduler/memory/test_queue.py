@@ -3,6 +3,7 @@
 from typing import Any
 
 from trimast.master.leader.scheduler.memory.queue import JobQueue, QueuePolicy
+from trimast.master.leader.scheduler.memory.user_usage import JobUse
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 
@@ -20,6 +21,11 @@ def test_higher_priorities_come_first_then_older_jobs() -> None:
     assert [*queue.of("*")] == ["b", "a", "c"]
 
 
+def count_use(queue, job, user, running):
+    held = ((job.policy.role, job.run.template.resources.times(running)),)
+    queue.count_use(job.name, JobUse(user, user, held, running) if running else None)
+
+
 def test_the_job_that_uses_least_comes_first() -> None:
     queue = JobQueue(cluster=CLUSTER)
     queue.add(a_job("a"), "ann", 1, running=3)
@@ -32,12 +38,12 @@ def test_the_job_that_uses_least_comes_first() -> None:
 def test_the_client_that_uses_least_comes_first_however_many_jobs_others_have() -> None:
     queue = JobQueue(cluster=CLUSTER)
     large = a_job("large")
-    queue.count_use(large, "ann", 50)
+    count_use(queue, large, "ann", 50)
     queue.add(a_job("first"), "ann", 1, 0)
     queue.add(a_job("second"), "ann", 2, 0)
     queue.add(a_job("single"), "bob", 3, 0)
     assert [*queue.of("*")] == ["single", "first", "second"]
-    queue.count_use(large, "ann", 0)
+    count_use(queue, large, "ann", 0)
     assert [*queue.of("*")] == ["first", "second", "single"]
 
 
@@ -69,12 +75,12 @@ def test_a_job_is_next_if_it_would_be_the_first_after_an_instance_finishes() -> 
     queue = JobQueue(cluster=CLUSTER)
     mine, same, other = a_job("mine"), a_job("same"), a_job("other")
     for job, client, index in ((mine, "ann", 1), (same, "ann", 2), (other, "bob", 3)):
-        queue.count_use(job, client, 4)
+        count_use(queue, job, client, 4)
         queue.add(job, client, index, 4)
     assert next(queue.of("*")) == "other", "ann has twice as much"
     assert not queue.is_next(mine, "ann", 1)
     assert queue.is_next(other, "bob", 3)
-    queue.count_use(other, "bob", 8)
+    count_use(queue, other, "bob", 8)
     queue.add(other, "bob", 3, 8)
     assert queue.is_next(mine, "ann", 1)
     assert queue.is_next(same, "ann", 2), "it would use less than the other job of ann"

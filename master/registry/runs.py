@@ -1,0 +1,71 @@
+"""Tells when a task has run. Its usage and the record of its attempt both follow from this.
+
+The record of a task can outlive its process by far: a report may wait for an absent agent, and a
+dead machine sends none.
+"""
+
+from typing import Final, NamedTuple
+
+from trimast.master.registry.clock import ClockReading
+from trimast.master.registry.records import AgentRecord, TaskRecord
+from trimast.model.jobs.info import JOBS
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+_STARTED: Final = {TaskState.RUNNING, TaskState.KILLING, TaskState.FINISHED}
+_REFUSED: Final = {TaskState.DROPPED, TaskState.ERROR}
+
+
+class Run(NamedTuple):
+    """The start and the end of a task on the cluster clock. They are equal if it has not run."""
+
+    start_ms: int
+    end_ms: int
+
+    @property
+    def duration_ms(self) -> int:
+        return self.end_ms - self.start_ms
+
+
+def measure_run(
+    task: TaskRecord, agent: AgentRecord | None, clock: ClockReading, last: StatusUpdate | None
+) -> Run:
+    """Return the run of a task so far, or the whole run if `last` is its terminal update."""
+    end_ms = _find_end_ms(task, agent, clock, last)
+    if last is not None and last.summary is not None and last.summary.run_ms:
+        return Run(max(0, end_ms - last.summary.run_ms), end_ms)
+    if not _has_started(task, last):
+        return Run(end_ms, end_ms)
+    return Run(min(task.launched_clock_ms, end_ms), end_ms)
+
+
+def _find_end_ms(
+    task: TaskRecord, agent: AgentRecord | None, clock: ClockReading, last: StatusUpdate | None
+) -> int:
+    if agent is not None and task.fence <= agent.incarnation_index and not _has_exited(last):
+        return agent.predecessor_heard_ms or clock.clock_ms
+    if last is not None and last.sequence:
+        reported_ms = last.timestamp_ms - clock.skew_ms
+        # Any other time is from a wrong clock.
+        if task.launched_clock_ms <= reported_ms <= clock.clock_ms:
+            return reported_ms
+    return find_last_heard_ms(agent, clock)
+
+
+def find_last_heard_ms(agent: AgentRecord | None, clock: ClockReading) -> int:
+    if agent is None or agent.absence is None:
+        return clock.clock_ms
+    return min(agent.absence.since_ms, clock.clock_ms)
+
+
+def _has_exited(last: StatusUpdate | None) -> bool:
+    return last is not None and (last.exit_code is not None or last.signal is not None)
+
+
+def _has_started(task: TaskRecord, last: StatusUpdate | None) -> bool:
+    if last is not None and last.state in _REFUSED:
+        return False
+    # An executor can work without reporting that.
+    if task.framework_id != JOBS or task.state in _STARTED:
+        return True
+    return last is not None and (last.summary is not None or last.state in _STARTED)
