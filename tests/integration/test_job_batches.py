@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +10,7 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
+from trimast.jobs import groups
 from trimast.jobs.api import JobApi
 from trimast.jobs.batches import submit_in_batches
 from trimast.jobs.description import new_name
@@ -168,6 +170,25 @@ def test_an_interrupt_does_not_hide_jobs_that_were_sent(cluster: JoinedCluster) 
         with pytest.raises(KeyboardInterrupt):
             outcomes.extend(submit_in_batches(JobApi(api), describe()))
         assert len(outcomes) == len(list(api.list("/v1/jobs", name="sent-*"))) == BATCH_JOBS_MAX
+
+
+def test_an_interrupted_submit_all_names_its_jobs(cluster, monkeypatch):
+    prepare = JobApi.prepare
+    calls = count()
+
+    def interrupt(client, job):
+        if next(calls) > BATCH_JOBS_MAX:
+            raise KeyboardInterrupt
+        return prepare(client, job)
+
+    monkeypatch.setattr(JobApi, "prepare", interrupt)
+    with connect(cluster, "bob") as api:
+        monkeypatch.setattr(groups, "connect", lambda _masters: JobApi(api))
+        with pytest.raises(KeyboardInterrupt) as raised:
+            groups.submit_all([{**WAITS, "labels": {"cut": "1"}}] * 2 * BATCH_JOBS_MAX)
+        names = [row["name"] for row in api.list("/v1/jobs", label=["cut"])]
+    assert sorted(job.name for job in raised.value.outcomes) == sorted(names)
+    assert f"{BATCH_JOBS_MAX} of {2 * BATCH_JOBS_MAX} jobs" in raised.value.__notes__[0]
 
 
 def test_jobs_wait_in_the_order_of_their_batch(cluster: JoinedCluster) -> None:

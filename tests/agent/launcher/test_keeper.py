@@ -10,6 +10,7 @@ from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.rig import Rig, await_that, is_alive, kept_rig
 from trimast.agent.launcher.orphans import ORPHANS
 from trimast.agent.launcher.proc_stat import PARENT, stat_of
+from trimast.agent.launcher.trampoline import NOT_STARTED
 
 PRIVATE_KIB_MAX = 6 * 1024
 UNTIL_GO = "until test -e go; do sleep 0.01; done; "
@@ -52,6 +53,18 @@ def test_the_exit_of_a_task_without_a_launcher_is_reported(kept: Rig) -> None:
     kept.kill_launcher()
     kept.begin()
     assert kept.watch("t") == ended
+
+
+def test_a_process_that_has_not_become_its_task_has_no_exit_code(kept: Rig) -> None:
+    kept.start("t", f"{UNTIL_GO}kill -{int(NOT_STARTED)} $$")
+    pid = kept.next()["pid"]
+    kept.kill_launcher()
+    (kept.boxes / "go").touch()
+    await_that(lambda: stat_of(pid) is None)
+    kept.begin()
+    report = kept.watch("t")
+    assert (report["phase"], report["exit_code"]) == ("failed", None)
+    assert "before the command could start" in report["reason"]
 
 
 def test_without_a_keeper_the_exit_status_is_unknown(kept: Rig) -> None:

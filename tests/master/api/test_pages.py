@@ -6,7 +6,7 @@ import json
 import pytest
 
 from trimast.master.api import pages
-from trimast.master.api.pages import Listing, PageRequest, encode_page
+from trimast.master.api.pages import ComputedListings, Listing, PageRequest, encode_page
 from trimast.process.event_loop import Slice
 
 
@@ -37,3 +37,27 @@ def test_other_work_runs_between_two_slow_matches(monkeypatch: pytest.MonkeyPatc
 
     asyncio.run(encode_page(Listing("ab", key=str, row=str, matches=matches), PageRequest()))
     assert events[:3] == ["a", "other work", "b"]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_computed_listing_is_computed_once_for_all_its_pages(reverse: bool) -> None:
+    names = [f"n{number * 7919 % 2_500:04}" for number in range(2_500)]
+    computations = []
+
+    def compute():
+        computations.append(None)
+        yield from (None, *names)
+
+    async def read_all(listings):
+        items, after = [], ""
+        while after is not None:
+            listing = await listings.list("query", compute(), is_continued=bool(after))
+            page = json.loads(await encode_page(listing, PageRequest(400, after, reverse)))
+            items += page["items"]
+            after = page["next"]
+        return items
+
+    listings = ComputedListings(key=str)
+    for count in (1, 2):
+        assert asyncio.run(read_all(listings)) == sorted(names, reverse=reverse)
+        assert len(computations) == count

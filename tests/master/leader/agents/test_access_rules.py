@@ -40,3 +40,21 @@ def test_another_change_goes_first_to_those_that_still_wait(cluster: LedCluster)
     effects = cluster.feed(CommandRequested(2, GrantAccess("carl", Grant(Level.DEVELOPER))))
     assert SendOrder(LAST, cluster.registry.access.rules) in effects
     assert len(orders_in(cluster.wait(200), AccessRules)) == SHARED_MAX
+
+
+def test_ten_times_the_grants_send_at_most_twelve_times_the_data() -> None:
+    def count_sent(users: int) -> int:
+        cluster = LedCluster()
+        cluster.agent_connects()
+        cluster.feed(CommandRequested(1, FOUND))
+        effects = []
+        for number in range(users):
+            effects += cluster.feed(
+                CommandRequested(2, GrantAccess(f"u{number}", Grant(Level.VIEWER)))
+            )
+            effects += cluster.wait(2)
+        sent = orders_in(effects + cluster.wait(1_000), AccessRules)
+        assert sent[-1] == cluster.registry.access.rules
+        return sum(len(rules.grants) for rules in sent)
+
+    assert count_sent(500) <= 12 * count_sent(50)
