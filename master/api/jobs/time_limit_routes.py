@@ -5,11 +5,10 @@ from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.names import find_job, show_name
 from trimast.master.api.jobs.responses import JobActionResult, replay_action
 from trimast.master.api.router import Body, Call, route
-from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.time_limits import ChangeTimeLimit, validate_time_limit_change
 from trimast.model.access import Verb
 from trimast.model.jobs.changes import parse_time_limit_ms
-from trimast.model.jobs.info import TimeLimitChange
+from trimast.model.jobs.info import JobInfo, TimeLimitChange
 from trimast.model.jobs.rules import validate_time_limit
 from trimast.model.refusal import Refused
 
@@ -44,18 +43,17 @@ class TimeLimitRoutes:
             limit_ms = parse_time_limit_ms(body.time_limit)
         except ValueError as invalid:
             raise ApiError(400, str(invalid)) from None
-        change = _allow_change(call, job, limit_ms)
+        change = _allow_change(call, job.info, limit_ms)
         response = await call.commit(ChangeTimeLimit(job.info.name, change, job.modify_index))
         return JobActionResult(name, is_changed=not isinstance(response.outcome, Refused))
 
 
-def _allow_change(call: Call, record: JobRecord, limit_ms: int) -> TimeLimitChange:
+def _allow_change(call: Call, job: JobInfo, limit_ms: int) -> TimeLimitChange:
     """Return the change to this limit, or raise ApiError if the caller may not have it."""
     change = TimeLimitChange(limit_ms)
-    job = record.info
-    # Running attempts may have earlier versions, with other roles.
-    versions = (job, *(version.info for version in record.superseded))
-    changed = (version.with_policy(time_limit_change=change) for version in versions)
+    # Running attempts keep their role, even if the job has another one by now.
+    roles = (job.policy.role, *(role for role, _ in call.registry.held_by_job.get(job.name, ())))
+    changed = (job.with_policy(time_limit_change=change, role=role) for role in roles)
     errors = (validate_time_limit(call.registry.job_rules, version) for version in changed)
     broken = next(filter(None, errors), None)
     if broken is None:
