@@ -30,6 +30,7 @@ from trimast.master.api.changes import Change, ChangeOptions, KeyedLocks, identi
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.forwarder import RequestForwarder
 from trimast.master.api.pages import Listing, PageRequest, encode_page
+from trimast.master.api.validation_errors import explain_validation_error
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.leader.state import LeaderState
@@ -589,7 +590,7 @@ def _convert(name: str, value: str | list[str], kind: Any) -> Any:
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
         choices = ", ".join(_list_choices(kind))
-        reason = f"it must be one of {choices}" if choices else error
+        reason = f"it must be one of {choices}" if choices else explain_validation_error(error)
         raise ApiError(400, f"{name}: {value!r:.80} is invalid: {reason}") from None
 
 
@@ -625,5 +626,7 @@ async def _parse_body(data: bytes, kind: Any) -> Any:
         if get_origin(kind) is Annotated and kind.__origin__ is str:
             return data.decode()
         return await read_input(len(data), msgspec.json.Decoder(kind).decode, data or b"{}")
+    except msgspec.ValidationError as error:
+        raise ApiError(400, f"the body is invalid: {explain_validation_error(error)}") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ApiError(400, f"the body is invalid: {error}") from None

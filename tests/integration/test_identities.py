@@ -209,13 +209,14 @@ def test_a_link_logs_a_browser_in_until_its_user_is_revoked(cluster: JoinedClust
         with page.expect_download() as download:
             page.get_by_role("link", name="download all").click()
         assert download.value.path().read_text() == "hello\n"
+        assert page.url.endswith("#/attempt/wendy%2Fbefore.0.0")
         second = browser.new_page()
         second.goto(link)
         second.get_by_text("the link has expired or was used").wait_for()
         second.goto(cluster.run("web", "--link", user="wendy").strip())
         open_view(second, "Jobs")
         second.get_by_role("button", name="Log out").click()
-        second.get_by_text("this tab is not logged in").wait_for()
+        second.get_by_text("This tab is not logged in").wait_for()
         assert cluster.run("logins", user="wendy").count("session") == 1
         second.close()
 
@@ -231,6 +232,7 @@ def test_a_link_logs_a_browser_in_until_its_user_is_revoked(cluster: JoinedClust
             cluster.run("start", "--dir", str(origin))
         cluster.run("revoke", "user", "wendy", "--cancel")
         page.get_by_text("the session has ended").wait_for()
+        assert page.get_by_role("link", name="after").count() == 0
         browser.close()
 
 

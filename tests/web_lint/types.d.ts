@@ -15,6 +15,7 @@ interface State {
   route: Route;
   responses: { [Name in keyof Bodies]?: Result<Bodies[Name]> };
   samples: Api.TaskUsage[];
+  is_output_held: boolean;
   pending: string | null;
   notice: string;
   session_error: string;
@@ -58,6 +59,7 @@ type Message = { is_stream?: boolean; address?: string } & (
   | { type: "replayed"; epoch: number | null; ms?: number }
   | { type: "navigated"; route: Route }
   | ({ type: "responded"; name: keyof Bodies } & Result<any>)
+  | { type: "scrolled"; is_held: boolean }
   | { type: "confirming"; operation: string | null }
   | { type: "session_checked"; text: string }
   | { type: "notified"; text: string }
@@ -69,11 +71,12 @@ type Change<Type> = (state: State, message: Extract<Message, { type: Type }>) =>
 interface Actions {
   search(changes: QueryValues): void;
   confirm(title: string | null): void;
-  execute(operation: Pick<Operation, "title" | "request">): void;
+  execute(operation: Pick<Operation, "title" | "request" | "next_view">): void;
+  holdOutput(is_held: boolean): void;
   replay(epoch: number | null): void;
   logOut?(): void;
 }
-type Operation = { title: string; effect: string; command: string; request: ApiRequest; danger?: boolean };
+type Operation = { title: string; effect: string; command: string; request: ApiRequest; danger?: boolean; next_view?: string };
 
 // Requests and responses: see requests.js and poller.js.
 
@@ -143,6 +146,7 @@ interface LogSource {
   sandbox?: string;
   fence?: string;
   is_live: boolean;
+  version?: number | null;
   default_file?: string;
 }
 

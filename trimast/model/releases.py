@@ -92,6 +92,8 @@ ADDED_RESPONSE_KEYS: Final = {
     "AgentRow": {"is_drained"},
     "AgentSummary": {"setup_problems"},
     "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
+    "FilePart": {"end"},
+    "JobDefinition": {"qualified_name"},
     "JobDetails": {"scarcity", "scarcity_note"},
     "InstanceRow": {"checkpoint", "killed_at_ms"},
     "JobRow": {"is_unfetched"},

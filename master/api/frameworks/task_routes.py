@@ -26,6 +26,7 @@ from trimast.master.views.rows import TaskRow, task_row
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.jobs.names import KEY_MARK
 from trimast.model.task_lifecycle import TaskState
 
 EVENTS_MAX: Final = 200
@@ -121,7 +122,7 @@ class TaskRoutes(Struct, frozen=True):
         def matches(record: _Record) -> bool:
             if isinstance(record, FinishedTask):
                 return (
-                    name in record.id
+                    _is_named(record.id, name)
                     and task_id in ("", record.id)
                     and state in (None, record.state)
                     and agent_id in ("", record.attempt.agent_id)
@@ -129,7 +130,7 @@ class TaskRoutes(Struct, frozen=True):
             info = record.info
             return (
                 task_id in ("", info.task_id)
-                and (name in info.task_id or name in info.name)
+                and (_is_named(info.task_id, name) or name in info.name)
                 and (state is None or state is registry.state_of(record))
                 and (not owner or owner == registry.owner_of(record))
                 and framework_id in ("", record.framework_id)
@@ -163,8 +164,9 @@ class TaskRoutes(Struct, frozen=True):
                 current = registry.jobs.find(job.info.name)
                 if not is_past and current and current.index == job.index and is_wanted(current):
                     first = number if job.index == index else None
+                    part = task_id or _with_key_suffix(name, job.info.name)
                     yield from seek_tasks(
-                        registry, current, task_id or name, state, first=first, reverse=page.reverse
+                        registry, current, part, state, first=first, reverse=page.reverse
                     )
 
         def build_row(task: TaskRecord | FinishedTask) -> TaskRow:
@@ -301,6 +303,19 @@ class TaskRoutes(Struct, frozen=True):
         key = FrameworkId(framework_id), TaskId(task_id)
         await call.claim()
         await call.submit(lambda number: PauseRequested(number, *key, paused=False))
+
+
+def _is_named(task_id: str, part: str) -> bool:
+    return _with_key_suffix(part, task_id.partition(".")[0]) in task_id
+
+
+def _with_key_suffix(part: str, key: str) -> str:
+    """Translate a search such as `fit.1` for a job with a key such as `fit~2`."""
+    name, mark, suffix = key.partition(KEY_MARK)
+    head, dot, tail = part.partition(".")
+    if mark and dot and head and name.endswith(head):
+        return f"{head}{mark}{suffix}.{tail}"
+    return part
 
 
 def _find_latest_task_id(call: Call, instance_name: str) -> TaskId | None:

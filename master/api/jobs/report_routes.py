@@ -17,6 +17,7 @@ from trimast.master.api.jobs.names import find_job, show_name
 from trimast.master.api.jobs.routes import find_like, refresh_job
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.router import Call, Count, route
+from trimast.master.registry.jobs.names import qualify_name
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.views.event_rows import EventRow, select_events
@@ -53,11 +54,13 @@ class JobDefinition(Struct, frozen=True):
             output do not get `command`, `cwd`, `env`, `items`, `health` and `provenance`.
         may_read_output: Whether the caller may read the job's output and files.
         may_control: Whether the caller may cancel, hold and retry the job.
+        qualified_name: A name that means this job to every user, such as `ann/fit`.
     """
 
     fields: dict[str, Any]
     may_read_output: bool
     may_control: bool
+    qualified_name: str
 
 
 class _Entry(Struct):
@@ -148,9 +151,8 @@ class ReportRoutes:
         may_read = may_read_output(job.owner)
         may_control = current_principal().validate_permission(Verb.CONTROL, job.owner) is None
         show = partial(show_name, call.registry)
-        return JobDefinition(
-            define_job(job, may_read_output=may_read, show=show), may_read, may_control
-        )
+        fields = define_job(job, may_read_output=may_read, show=show)
+        return JobDefinition(fields, may_read, may_control, qualify_name(job))
 
     @route("GET", "/v1/jobs/{name}/items", Verb.VIEW)
     async def show_job_items(self, call: Call, name: str) -> JobItems:

@@ -252,16 +252,21 @@ def select_lines(text: str, begin: int, search: str, limit: int) -> tuple[list[L
         offset += 1  # The loop subtracts a newline for every line, including the last.
     for line in reversed(text.removesuffix("\n").split("\n")):
         offset -= len(line.encode()) + 1
-        plain = line
-        if "\x1b" in line:
-            plain = _ESCAPE_SEQUENCE.sub("", line)
-        if (at := plain.lower().find(wanted)) < 0:
+        if (shown := _select_frame(line, wanted)) is None:
             continue
         matches += 1
         if matches <= limit:
-            shown = line if len(line) <= LINE_CHARS_MAX else _excerpt(plain, at)
             lines.append(LogLine(offset, shown))
     return lines[::-1], matches - len(lines)
+
+
+def _select_frame(line: str, wanted: str) -> str | None:
+    """Return the last state of a line that contains `wanted`. A progress bar rewrites its line."""
+    for frame in reversed(line.split("\r")):
+        plain = _ESCAPE_SEQUENCE.sub("", frame) if "\x1b" in frame else frame
+        if plain and (at := plain.lower().find(wanted)) >= 0:
+            return frame if len(frame) <= LINE_CHARS_MAX else _excerpt(plain, at)
+    return None if wanted else line[:LINE_CHARS_MAX]
 
 
 def _excerpt(line: str, at: int) -> str:

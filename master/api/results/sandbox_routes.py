@@ -6,6 +6,7 @@ instance of a job. What an agent does not deliver of a job is read from the job'
 """
 
 import asyncio
+import re
 from codecs import getincrementaldecoder
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -43,7 +44,8 @@ ENTRIES_MAX: Final = 500
 DOWNLOADS_MAX: Final = 20
 DOWNLOAD_TIMEOUT_S: Final = 30.0
 READER_TIMEOUT_S: Final = 60.0
-REPLACEMENT_CHARACTER: Final = "\ufffd"
+_CONTINUATION: Final = re.compile(rb"[\x80-\xbf]{1,3}")
+"""The remains of a character in whose middle a part begins."""
 
 _TASK: Final = "/v1/agents/{agent_id}/tasks/{framework_id}/{task_id}"
 _INSTANCE: Final = "/v1/jobs/{name}/instances/{number}"
@@ -55,11 +57,13 @@ class FilePart(Struct, frozen=True):
     Attributes:
         text: At most 64 KiB of the file. Bytes that are not UTF-8 are replaced.
         begin: The offset of the part, in bytes.
+        end: The offset of the next part.
         bytes: The size of the whole file.
     """
 
     text: str
     begin: int
+    end: int
     bytes: int
 
 
@@ -276,8 +280,9 @@ class SandboxRoutes:
         file, data = await self.reads.run(
             reader, lambda: reader.read_part(as_plain_file(path), wanted)
         )
-        begin, _ = wanted.clip(file.size)
-        return FilePart(_trim(data.decode(errors="replace"), begin), begin, file.size)
+        begin, end = wanted.clip(file.size)
+        text, begin, end = _decode_part(data, begin, is_last=end == file.size)
+        return FilePart(text, begin, end, file.size)
 
     @route(
         "GET",
@@ -342,15 +347,12 @@ class SandboxRoutes:
         reader = self.reads.attempt_reader(call, found)
         file, data = await self.reads.run(reader, lambda: reader.read_part(path, wanted))
         begin, end = wanted.clip(file.size, file.dropped)
-        # A character that the end of the part splits is left to the next part.
-        decoder = getincrementaldecoder("utf-8")(errors="replace")
-        text = decoder.decode(data, final=end == file.size and found.location.state != "running")
-        if wanted.offset is None:
-            text = _trim(text, begin)
+        is_last = end == file.size and found.location.state != "running"
+        text, begin, end = _decode_part(data, file.dropped + begin, is_last=is_last)
         return AttemptFilePart(
             text=text,
-            begin=file.dropped + begin,
-            end=file.dropped + end - len(decoder.getstate()[0]),
+            begin=begin,
+            end=end,
             bytes=file.end,
             dropped=file.dropped,
             attempt=file.attempt,
@@ -461,11 +463,14 @@ def _check_started(found: LocatedAttempt, path: str) -> None:
         raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
 
 
-def _trim(text: str, begin: int) -> str:
-    """Remove the remains of a character in whose middle a part begins."""
-    if not begin:
-        return text
-    return text.lstrip(REPLACEMENT_CHARACTER)
+def _decode_part(data: bytes, begin: int, *, is_last: bool) -> tuple[str, int, int]:
+    """Return the whole characters in a part of a file, with the offsets of their begin and end."""
+    remains = _CONTINUATION.match(data) if begin else None
+    skipped = remains.end() if remains else 0
+    decoder = getincrementaldecoder("utf-8")(errors="replace")
+    text = decoder.decode(data[skipped:], final=is_last)
+    undecoded, _ = decoder.getstate()
+    return text, begin + skipped, begin + len(data) - len(undecoded)
 
 
 def _check_whole(path: str, dropped: int) -> None:

@@ -62,6 +62,11 @@ def refer_to(state: RegistryState, user: str, job: JobRecord) -> str:
     return f"{job.user}/{name_of(key)}"
 
 
+def qualify_name(job: JobRecord) -> str:
+    """Return a text by which every user can name a job."""
+    return f"{job.user}/{name_of(job.info.name)}" if job.user else job.info.name
+
+
 def choose_key(state: RegistryState, user: str, info: JobInfo) -> JobName:
     """Return the key of the job that a user's submission creates or updates.
 

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { agentOperations, buttons } from "./operations.js";
-import { badge, can, errorMessage, facts, link, loaded, pages, panel, placeholder, table, usage } from "./components.js";
+import { badge, can, errorMessage, facts, filters, link, loaded, pages, panel, placeholder, selectField, table, usage } from "./components.js";
 import { ago, amount, amountsIn, count, number, RESOURCES, short } from "./format.js";
 import { taskTable } from "./tasks.js";
 
@@ -12,7 +12,7 @@ export function agents(state) {
   return panel("Agents", { wide: true, aside: data && !data.next && !state.route.query.after && count(data.items.length, "agent") },
     loaded(state.responses.agents, ({ items }) => table([
       ["Agent", (agent) => link(short(agent.id), "agent", agent.id)],
-      ["State", (agent) => [badge(agent.state), agent.problem ? h("div", { class: "quiet" }, agent.problem) : null, agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
+      ["State", (agent) => [agentState(agent), agent.problem ? h("div", { class: "quiet" }, agent.problem) : null, agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
       ["Host", (agent) => [agent.name ?? agent.hostname, ...rules(agent).map((fact) => fact[1] && h("div", { class: "quiet" }, fact.join(" ")))]],
       ["Requested cores", (agent) => usage("", "cpus", agent)],
       ["Requested memory", (agent) => usage("", "mem", agent)],
@@ -24,6 +24,11 @@ export function agents(state) {
       ["Version", (agent) => agent.version],
       ["Since", (agent) => ago(agent.changed_at_ms, state.now)],
     ], items.map(withAmounts), { key: (agent) => agent.id, label: "agents", empty: "No agents have registered yet." })), pages(state, data));
+}
+
+/** @param {Pick<Api.AgentRow, "state" | "is_drained">} agent */
+function agentState({ state, is_drained }) {
+  return [badge(state), is_drained && state !== "draining" && [" ", badge("stopped", "drained")]];
 }
 
 /** The work for which an agent is kept, and its planned drain.
@@ -65,7 +70,7 @@ export function agent(state, actions) {
   if (!data) return placeholder(state.route.id || "Agent", state.responses.agent, "agents");
   const found = withAmounts(data.agent);
   return [
-    panel(found.id, { wide: true, aside: badge(found.state) }, errorMessage(error),
+    panel(found.id, { wide: true, aside: agentState(found) }, errorMessage(error),
       h("p", { class: "quiet" }, "Requested by its tasks"),
       bars(found),
       facts([
@@ -73,12 +78,14 @@ export function agent(state, actions) {
         ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus], ...rules(found),
         ["problem", found.problem || found.stall], ["remedy", found.remedy], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
-      can(state, "operate") && buttons(state, agentOperations(found), actions)),
+      buttons(state, can(state, "operate") ? agentOperations(found) : [], actions)),
     Boolean(found.usage) && panel("Used on its machine", { wide: true, aside: `CPU wait: ${cpuWait(found)}` }, bars(measured(found))),
     Boolean(found.disk_users?.length) && diskUsers(data),
     reservations(data),
     data.volumes.length > 0 && volumes(data),
-    panel("Tasks on this agent", { wide: true }, taskTable(state, { has_agent: false })),
+    panel("Tasks on this agent", { wide: true },
+      filters(selectField("Show", "finished", [["", "running tasks"], ["1", "also finished tasks"]], state, actions)),
+      taskTable(state, { has_agent: false })),
   ];
 }
 

@@ -88,7 +88,8 @@ function set(node, name, value) {
   if (/^(on|style|src)/.test(name)) throw new Error(`${name} is not allowed`);
   if (name === "href" && value !== null && !LINKS.test(value)) throw new Error("links stay on this page");
   if (PROPERTIES.has(name)) {
-    if (node[name] !== value) node[name] = value ?? "";
+    const is_incomplete = node.type === "date" && node === document.activeElement; // The user is typing it.
+    if (node[name] !== value && !is_incomplete) node[name] = value ?? "";
   } else if (value === null || value === undefined || value === false) {
     node.removeAttribute(name);
   } else {

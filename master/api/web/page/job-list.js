@@ -27,7 +27,7 @@ export function jobs(state, actions) {
       items.some((job) => job.command) && ["Command", (job) => job.command && h("code", { class: "excerpt", title: job.command }, job.command)],
       ["Submitted", (job) => ago(job.submitted_at_ms, state.now)],
       ["Duration", (job) => job.state !== "waiting" && duration(Math.max(0, (job.ended_at_ms ?? state.now) - job.submitted_at_ms)), true],
-      items.some((job) => job.error) && ["Error", (job) => job.error && h("span", { class: "excerpt", title: job.error }, job.error)],
+      items.some(problemOf) && ["Problem", (job) => problemOf(job) && h("span", { class: "excerpt", title: problemOf(job) }, problemOf(job))],
     ], items, { key: (job) => job.name, label: "jobs", empty: query.text || query.state ? "No job matches." : ["No jobs yet. ", example(state)] })),
     pages(state, response?.data));
 }
@@ -82,6 +82,11 @@ function requestColumns(items) {
 }
 
 /** @param {Api.JobRow} job */
+function problemOf(job) {
+  return job.error || (job.is_service && job.ended_at_ms === null && job.reason);
+}
+
+/** @param {Api.JobRow} job */
 function isWaiting(job) {
   return job.waiting > 0 && !job.is_cron;
 }
@@ -96,13 +101,10 @@ function jobName({ name, is_service, is_cron }) {
   return [link(name, "job", name), (is_service || is_cron) && [" ", h("span", { class: "kind" }, is_cron ? "cron" : "service")]];
 }
 
-/** @param {Api.JobRow} job */
-function jobState(job) {
-  const is_open = job.ended_at_ms === null && job.state !== "cancelled";
-  if (job.is_held) return badge("held");
-  if (is_open && job.is_cron) return badge("active", "scheduled");
-  if (is_open && job.is_service && job.running > 0) return badge(job.outdated > 0 ? "updating" : job.healthy >= job.count ? "healthy" : "degraded");
-  return badge(job.state);
+/** The state is that of `trimast jobs`.
+ * @param {Api.JobRow} job */
+export function jobState(job) {
+  return [badge(job.state), job.is_held && job.ended_at_ms === null && [" ", badge("held")]];
 }
 
 /** @param {Api.JobRow} job */

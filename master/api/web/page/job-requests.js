@@ -33,7 +33,7 @@ export function isExplained(row, query) {
 
 /** @param {Api.JobRow} row */
 export function logSource(row) {
-  return { job: row.name, is_live: row.ended_at_ms === null };
+  return { job: row.name, is_live: row.ended_at_ms === null, version: row.ended_at_ms };
 }
 
 /** A `map` that is cancelled for a failed call has no failed instance, so only its stderr has the cause.

@@ -74,7 +74,7 @@ const sortRows = memoize((/** @type {Cells[]} */ rows, /** @type {string} */ nam
 });
 
 const selectPoints = memoize((/** @type {Cells[]} */ rows, /** @type {string} */ y, /** @type {boolean} */ is_log) =>
-  rows.filter((row) => typeof row[y] === "number" && (row[y] > 0 || !is_log)));
+  rows.filter((row) => row.state === "done" && typeof row[y] === "number" && (row[y] > 0 || !is_log)));
 
 /** @param {State} state @param {Actions} actions @param {Api.JobDetails} details */
 export function results(state, actions, { job }) {
@@ -118,9 +118,9 @@ function plot(state, actions, { rows, parameters, values, numeric, levels }, pro
   return panel(title, { wide: true, key: "plot", aside: progress || `${number(points.length)} of ${count(rows.length, "instance")}` },
     filters(field("Value", "y", y_options), field("Parameter", "x", x_options),
       colour_options.length > 0 && field("Colour", "colour", [["", "none"], ...colour_options]), field("Scale", "scale", [["", "linear"], ["log", "logarithmic"]])),
-    points.length > 0 ? h("scatter-chart", { role: "img", "aria-label": title, value }) : h("p", { class: "empty" }, "A logarithmic scale needs positive values."),
+    points.length > 0 ? h("scatter-chart", { role: "img", "aria-label": title, value }) : h("p", { class: "empty" }, is_log ? "A logarithmic scale needs positive values." : "No instance with this value has succeeded."),
     h("ul", { class: "series" }, groups.map((group, index) => h("li", { class: `series-${COLOURS[index]}` }, `${colour} = ${formatCell(group)}`)),
-      h("li", {}, "Dots are instances, and rings are medians.")));
+      h("li", {}, "Dots are successful instances, and rings are medians.")));
 }
 
 /** @param {Api.JobRow} job @param {Results} table */
@@ -160,9 +160,16 @@ function sortableTable({ route }, actions, job, { rows, columns, parameters, num
   return [
     h("div", { class: "scroll results", key: "table", tabindex: 0, role: "region", "aria-label": "table of results" }, h("table", {},
       h("thead", {}, h("tr", {}, columns.map(heading))),
-      h("tbody", {}, shown.map((row) => h("tr", { key: row.number }, columns.map((name) => h("td", { class: alignment(name), "data-label": name }, cell(row, name)))))))),
+      h("tbody", {}, shown.map((row) => h("tr", { key: row.number }, columns.map((name) => h("td", { class: alignment(name), "data-label": name, title: wholeValue(row[name]) }, cell(row, name)))))))),
     rows.length > ROWS && h("nav", { class: "pages", "aria-label": "pages" },
       h("span", { class: "quiet" }, `Rows ${number(first + 1)} to ${number(first + shown.length)} of ${number(rows.length)}`),
       first > 0 && page("previous page", Math.max(0, first - ROWS)), first + ROWS < rows.length && page("next page", first + ROWS)),
   ];
+}
+
+/** The tooltip of a cell that is rounded or shortened.
+ * @param {unknown} value */
+function wholeValue(value) {
+  const text = typeof value === "string" ? value : JSON.stringify(value ?? undefined);
+  return text !== formatCell(value) && text;
 }

@@ -6,13 +6,14 @@ import { ago, clock, count, number } from "./format.js";
 import { cronFigures, runs } from "./cron.js";
 import { h } from "./dom.js";
 import { grid, instances } from "./job-instances.js";
+import { jobState } from "./job-list.js";
 import { durations, failures, sizing } from "./job-report.js";
 import { failedCallsSource, isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
 import { results } from "./job-results.js";
 import { logViewer } from "./logs.js";
 import { buttons, jobOperations } from "./operations.js";
 import { provenancePanel } from "./provenance.js";
-import { replicas, rollout, serviceBadge, serviceFigures, serviceInputs, serviceOperations, versions } from "./service.js";
+import { replicas, rollout, serviceFigures, serviceInputs, serviceOperations, versions } from "./service.js";
 import { hashOf } from "./state.js";
 import { timeline } from "./timeline.js";
 
@@ -36,13 +37,12 @@ function summary(state, actions, details) {
   const row = details.job;
   const { fields, may_control } = responses.definition?.data ?? {};
   const kind = row.is_service ? "service" : row.is_cron ? "cron job" : "job";
-  const status = row.is_held ? badge("held") : row.ended_at_ms !== null ? badge(row.state) : row.is_service ? serviceBadge(row) : badge(row.is_cron ? "active" : row.state);
   const figures = row.is_cron ? cronFigures(details, now) : row.is_service ? serviceFigures(row, responses.report?.data, now) : batchFigures(state, details);
   const lines = isExplained(row, route.query) ? responses.explanation?.data?.lines ?? [] : [];
   const explanation = responses.explanation?.data;
   const needs = explanation && "needs" in explanation ? explanation.needs : null;
   const about = h("span", {}, `${kind}, submitted ${row.owner && `by ${row.owner} `}${ago(row.submitted_at_ms, now)}`);
-  return panel(row.name, { wide: true, key: "summary", aside: [status, about] }, h("div", { class: "job-summary" },
+  return panel(row.name, { wide: true, key: "summary", aside: [jobState(row), about] }, h("div", { class: "job-summary" },
     errorMessage(responses.job.error),
     fields?.command && !row.calls && h("code", { class: "job-command" }, commandLine(fields.command)),
     h("dl", { class: "figures" }, figures.filter(Boolean).map(([name, value, note, tone]) =>
@@ -55,7 +55,7 @@ function summary(state, actions, details) {
     lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), needs ? `each needs ${needs}` : lines[0]].map((line) => h("li", {}, line.trim()))),
     row.results && h("p", { class: "sum" }, "Results are in ", h("code", {}, row.results)),
     may_control && serviceInputs(state, actions, row),
-    may_control && buttons(state, [...serviceOperations(state, row), ...jobOperations(row)], actions)));
+    buttons(state, may_control ? [...serviceOperations(state, row), ...jobOperations(row)] : [], actions)));
 }
 
 /** Returns `[name, value, note, tone]` for each figure. A job with calls counts those.

@@ -4,7 +4,7 @@
 //   { job, stream }              all instances of a job; with `stream`, only that one is offered
 //   { job, instance, attempt }   one attempt
 //   { sandbox, fence }           a task by the path of its sandbox; for that of a job, also the three fields above
-// `default_file` replaces stdout as the first file. The address holds `file`, `find`, `at` (an offset), and for all instances `log_state` and `log_start`.
+// A new `version` loads it again. `default_file` replaces stdout as the first file. The address holds `file`, `find`, `at` (an offset), and for all instances `log_state` and `log_start`.
 
 import { colourize, overwrite, stripEscapes } from "./ansi.js";
 import { badge, errorMessage, filters, hashWith, loaded, searchField, selectField } from "./components.js";
@@ -16,6 +16,7 @@ const STREAMS = ["stdout", "stderr"];
 const FILE_INTERVAL_MS = 2000;
 const LOGS_INTERVAL_MS = 5000;
 const TYPING_MS = 300;
+const FOLLOWING_PX = 4;
 const RESET = { at: "", log_start: "" };
 
 /** The requests that `logViewer` needs for the same source.
@@ -27,7 +28,7 @@ export function logRequests({ route: { query } }, source) {
   if (isWholeJob(source)) {
     // A search reads many files, so it is repeated only on request.
     const interval_ms = is_live && !search ? LOGS_INTERVAL_MS : Infinity;
-    return { logs: { ...logs, query: { stream: file, search, state: query.log_state ?? "", start: query.log_start ?? "" }, interval_ms, version: [is_live, query.log_run] } };
+    return { logs: { ...logs, query: { stream: file, search, state: query.log_state ?? "", start: query.log_start ?? "" }, interval_ms, version: [is_live, source.version, query.log_run] } };
   }
   if (isSearchedByMaster(query, source)) {
     return { logs: { ...logs, query: { stream: file, search, instance, attempt: attempt ?? "" }, interval_ms: is_live ? LOGS_INTERVAL_MS : Infinity } };
@@ -55,9 +56,9 @@ export function logViewer(state, actions, source) {
       !source.stream && h("nav", { class: "tabs", "aria-label": "files" }, names.map(tab)),
       searchField("Search", "find", state, actions, { hint: isWholeJob(source) ? "text in all instances" : "text", reset: RESET }),
       isWholeJob(source) && selectField("Instances", "log_state", ["", "running", "failed", "done"], state, actions, { reset: RESET }),
-      request.interval_ms !== Infinity && badge("running", "live")),
+      request.interval_ms !== Infinity && (state.is_output_held ? badge("paused", "paused until you scroll down") : badge("running", "live"))),
     name === "file"
-      ? loaded(is_current && responses.file, (data) => filePart(data, state, source))
+      ? loaded(is_current && responses.file, (data) => filePart(data, state, source, actions))
       : loaded(is_current && responses.logs, (data) => show(data, state, source, actions)));
 }
 
@@ -93,28 +94,30 @@ function locate({ sandbox, fence, job, instance, attempt }) {
   return { path: `/v1/jobs/${encodeURIComponent(job)}/instances/${instance}`, launch: { attempt: attempt ?? "" } };
 }
 
-/** @param {Bodies["file"]} part @param {State} state @param {LogSource} source */
-function filePart({ text, begin, bytes, dropped = 0 }, state, source) {
+/** @param {Bodies["file"]} part @param {State} state @param {LogSource} source @param {Actions} actions */
+function filePart({ text, begin, end, bytes, dropped = 0 }, state, source, actions) {
   const { route } = state;
   const [file, search] = [fileOf(route.query, source), route.query.find ?? ""];
   const is_filtered = search && !isSearchedByMaster({ ...route.query, at: "" }, source);
   const lines = is_filtered && text.split("\n").filter((line) => stripEscapes(line).toLowerCase().includes(search.toLowerCase()));
   const nothing = is_filtered ? "No line matches." : bytes ? "Nothing more." : source.is_live ? "Nothing written yet." : "Nothing was written.";
   const shown = lines ? lines.join("\n") : overwrite(text);
+  // The end of a file is at the offset 0 of this box, and the text before it at negative ones.
+  /** @param {ControlEvent} event */
+  const scroll = ({ target }) => actions.holdOutput(source.is_live && target.scrollTop < -FOLLOWING_PX);
   return [
     dropped > 0 && h("p", { class: "quiet note" }, `The agent has deleted the first ${size(dropped)} of ${file}.`),
     lines && h("p", { class: "note", role: "status" }, count(lines.length, "matching line"), bytes > PART_BYTES && " in this part; the other parts were not searched", "."),
-    partLinks(route, begin, bytes, dropped),
-    h("div", { class: route.query.at ? "output" : "output live", tabindex: 0, role: "region", "aria-label": file },
+    partLinks(route, begin, end, bytes, dropped),
+    h("div", { class: route.query.at ? "output" : "output live", tabindex: 0, role: "region", "aria-label": file, on: { scroll } },
       h("pre", {}, shown ? colourize(shown, search) : h("span", { class: "quiet" }, nothing))),
     bytes > 0 && !dropped && h("p", { class: "pages" }, downloadLink(state, source, file, `download all ${size(bytes)}`)),
   ];
 }
 
-/** @param {Route} route @param {number} begin @param {number} bytes @param {number} first */
-function partLinks(route, begin, bytes, first) {
+/** @param {Route} route @param {number} begin @param {number} end @param {number} bytes @param {number} first */
+function partLinks(route, begin, end, bytes, first) {
   if (bytes <= PART_BYTES && !route.query.at) return null;
-  const end = Math.min(bytes, begin + PART_BYTES);
   /** @param {string} text @param {number | string} at */
   const part = (text, at) => h("a", { key: text, href: hashWith(route, { at: String(at) }) }, text);
   return h("nav", { class: "pages parts", "aria-label": "parts of the file" },

@@ -6,9 +6,9 @@ import { end_ms, moments, SLOWER } from "./failover.js";
 import { page } from "./page.js";
 import { Poller } from "./poller.js";
 import { requests } from "./requests.js";
-import { forgetSession, hasLink, hasSession, startSession } from "./session.js";
+import { forgetSession, hasLink, hasSession, LoggedOut, startSession } from "./session.js";
 import { offerSignOn } from "./sign-on.js";
-import { hashOf, isSameView, reduce, routeOf, START } from "./state.js";
+import { hashOf, isSameView, qualifiedId, reduce, routeOf, START } from "./state.js";
 
 const POLL_MS = 250;
 const CLOCK_MS = 1000;
@@ -18,8 +18,10 @@ const CONNECT_MS = 1500;
 
 // A link that is pasted into an open tab changes only the fragment.
 addEventListener("hashchange", () => hasLink() && location.reload());
-await startSession((text) => dispatch({ type: "session_checked", text })).catch((error) => {
-  document.getElementById("page").textContent = `Cannot log in: ${error.message}`;
+/** @param {string} text */
+const showText = (text) => document.getElementById("page").replaceChildren(text);
+await startSession((text) => dispatch({ type: "session_checked", text }), showText).catch((error) => {
+  showText(error instanceof LoggedOut ? error.message : `Cannot log in: ${error.message}`);
   offerSignOn(document.getElementById("page"));
   return new Promise(() => {}); // Without a session, the rest of the page never starts.
 });
@@ -44,7 +46,14 @@ function draw() {
   if (state.focus && document.activeElement === document.body) /** @type {HTMLElement} */ (document.querySelector(state.focus))?.focus({ preventScroll: true });
   if (document.activeElement === document.body) operations?.querySelector("button")?.focus({ preventScroll: true });
   state = { ...state, focus: "" };
+  qualifyAddress();
   poll();
+}
+
+function qualifyAddress() {
+  const shown = routeOf(location.hash);
+  const id = qualifiedId(state);
+  if (id !== shown.id && isSameView(shown, state.route)) history.replaceState(null, "", hashOf(shown.view, id, shown.query));
 }
 
 const connections = new MasterConnections(dispatch, () => state.cursor);
@@ -60,14 +69,18 @@ const actions = {
     navigate();
   },
   confirm: (operation) => dispatch({ type: "confirming", operation }),
-  execute({ title, request }) {
-    connections.request({ method: "POST", ...request })
-      .then(() => `${title}: done.`, (error) => error.message)
-      .then((text) => {
-        poller.reset();
-        dispatch({ type: "notified", text });
-      });
+  execute({ title, request, next_view }) {
+    /** @param {string} text */
+    const notify = (text) => {
+      poller.reset();
+      dispatch({ type: "notified", text });
+    };
+    connections.request({ method: "POST", ...request }).then((response) => {
+      if (next_view) location.hash = hashOf(next_view);
+      else notify([`${title}: ${response.is_changed === false ? "nothing has changed" : "done"}.`, ...(response.warnings ?? [])].join(" "));
+    }, (error) => notify(`${title}: ${error.message}`));
   },
+  holdOutput: (is_held) => is_held !== state.is_output_held && dispatch({ type: "scrolled", is_held }),
   replay,
   logOut: hasSession() ? logOut : undefined,
 };

@@ -9,6 +9,7 @@ import { command, quoted } from "./components.js";
 export function buttons(state, operations, actions) {
   const pending = operations.find((operation) => operation && operation.title === state.pending);
   if (pending) return confirmation(pending, state, actions);
+  if (operations.length === 0 && !state.notice) return null;
   return h("div", { class: "operations", key: "operations" },
     operations.filter(Boolean).map(({ title }) => h("button", { key: title, on: { click: () => actions.confirm(title) } }, title)),
     state.notice && h("output", {}, state.notice));
@@ -36,24 +37,36 @@ export function jobOperations(job) {
   const operation = (verb, title, effect, danger = false) =>
     ({ title, effect: whose + effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, request: { path: api`/v1/jobs/${job.name}/${verb}`, body: { reason: "in the web UI" } } });
   const is_open = job.ended_at_ms === null;
+  if (job.is_cron) {
+    return [
+      is_open && !job.is_held && operation("hold", "Hold", "Its runs are skipped until it is released. A run that has started continues."),
+      is_open && job.is_held && operation("release", "Release", "Its schedule resumes. Skipped runs are not made up."),
+      job.state === "cancelled" && operation("retry", "Retry", "Its schedule resumes. Skipped runs are not made up."),
+      is_open && operation("cancel", "Cancel job", "Its schedule ends. A run that has started continues, unless you cancel it too.", true),
+    ];
+  }
   return [
     is_open && !job.is_held && job.state !== "cancelled" && operation("hold", "Hold", "No new instances are started. Running instances continue."),
     is_open && job.is_held && operation("release", "Release", "Scheduling of its waiting instances resumes."),
-    job.running > 0 && operation("restart", "Restart", `Its ${job.running} running instances are restarted${job.is_service ? ", a few at a time" : ""}.`, true),
+    job.running > 0 && !job.is_held && job.state !== "cancelled" && operation("restart", "Restart", `Its ${job.running} running instances are restarted${job.is_service ? ", a few at a time" : ""}.`, true),
     (job.failed > 0 || job.state === "cancelled") && operation("retry", "Retry", "Its failed and cancelled instances are started again."),
     is_open && operation("cancel", "Cancel job", `Its ${job.running + job.unreachable} running instances are stopped, and no new ones are started.`, true),
   ];
 }
 
-/** @param {Pick<Api.AgentRow, "id" | "state" | "tasks">} agent */
-export function agentOperations({ id, state, tasks }) {
+/** @param {Pick<Api.AgentRow, "id" | "state" | "tasks" | "is_drained" | "drain_at_ms">} agent */
+export function agentOperations({ id, state, tasks, is_drained, drain_at_ms }) {
   const path = api`/v1/agents/${id}`;
-  if (state === "draining") return [{ title: "Activate", effect: "It takes new tasks again.", command: `trimast agent activate ${quoted(id)}`, request: { path: `${path}/activate` } }];
-  return [{
+  const activation = { command: `trimast agent activate ${quoted(id)}`, request: { path: `${path}/activate` } };
+  return [is_drained && {
+    title: "Activate", effect: "It takes new tasks again, whenever it is connected.", ...activation,
+  }, !is_drained && drain_at_ms && {
+    title: "Cancel the drain", effect: "The planned drain does not happen.", ...activation,
+  }, !is_drained && {
     title: "Drain", danger: true, command: `trimast agent drain ${quoted(id)}`, request: { path: `${path}/drain` },
-    effect: `It takes no new tasks, and instances of jobs move to other agents. It has ${tasks} tasks now.`,
+    effect: `It takes no new tasks. Instances of services move to other agents; batch jobs and frameworks' tasks run here until they finish. It has ${tasks} tasks now.`,
   }, ["unreachable", "stopped"].includes(state) && {
-    title: "Remove", danger: true, command: `trimast agent remove ${quoted(id)}`, request: { method: "DELETE", path },
+    title: "Remove", danger: true, command: `trimast agent remove ${quoted(id)}`, request: { method: "DELETE", path }, next_view: "agents",
     effect: `Remove the agent only if it will never return. Its ${tasks} tasks are reported as gone, and jobs reschedule their instances.`,
   }];
 }

@@ -2,7 +2,7 @@
 
 import { badge, facts, panel } from "./components.js";
 import { ago, number } from "./format.js";
-import { autopilot, failureTolerance, leader, voters } from "./state.js";
+import { autopilot, failureTolerance, leaderId, voters } from "./state.js";
 
 /** @param {State} state */
 export function quorum(state) {
@@ -16,18 +16,16 @@ export function quorum(state) {
   ]));
 }
 
-/** A follower names the leader even if this browser cannot reach it.
- * @param {State} state */
+/** @param {State} state */
 function describeLeader(state) {
-  const follower = Object.values(state.masters).find((master) => master.connected && master.leader);
-  const id = leader(state)?.id ?? follower?.leader;
+  const id = leaderId(state);
   return id ? badge("leading", id) : badge("no leader", "none");
 }
 
 /** @param {State} state */
 function describeTolerance(state) {
   const tolerance = failureTolerance(state);
-  if (tolerance < 0) return badge("lost", "no healthy majority");
+  if (tolerance < 0) return badge("lost", "no quorum");
   if (tolerance === 0) return badge("waiting", "one more failure loses quorum");
   return badge("active", `${tolerance} of ${voters(state).length} voters may fail`);
 }

@@ -46,7 +46,7 @@ export function requests(state) {
     case "agent":
       return {
         agent: { path: api`/v1/agents/${id}`, ...LIVE },
-        tasks: newest("/v1/tasks", { agent_id: id }),
+        tasks: newest("/v1/tasks", { agent_id: id, completed: Boolean(query.finished) }),
         isolation: { path: api`/v1/agents/${id}/isolation`, is_local: true, interval_ms: Infinity },
         permissions,
       };
@@ -59,7 +59,7 @@ export function requests(state) {
     case "roles":
       return { roles: { path: "/v1/roles", query: { after }, needs_leader: true }, permissions };
     case "usage":
-      return accountingRequests(query);
+      return accountingRequests(state);
     case "frameworks":
       return { frameworks: { path: "/v1/frameworks", query: { after }, ...LIVE } };
     default:

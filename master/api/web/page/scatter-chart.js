@@ -16,9 +16,16 @@ const LARGE_NUMBER = /^-?(Infinity|\d{16,})$/;
 /** @param {unknown} value */
 export function formatCell(value) {
   if (value === null || value === undefined) return "";
-  if (typeof value === "number") return String(Number.isSafeInteger(value) ? value : Number(value.toPrecision(6)));
+  if (typeof value === "number") return formatNumber(value);
   const text = typeof value === "string" ? value : JSON.stringify(value);
   return text.length > CELL_CHARS_MAX ? `${text.slice(0, CELL_CHARS_MAX)}…` : text;
+}
+
+/** Rounds to six digits, but never replaces digits by zeros.
+ * @param {number} value */
+function formatNumber(value) {
+  if (Math.abs(value) > Number.MAX_SAFE_INTEGER) return value.toExponential(5);
+  return String(Math.abs(value) >= 1e5 ? Math.round(value) : Number(value.toPrecision(6)));
 }
 
 /** Numbers come before everything else.

@@ -9,11 +9,6 @@ import { instanceLink } from "./job-instances.js";
 import { describeCause } from "./job-report.js";
 import { commitOf } from "./provenance.js";
 
-/** @param {Api.JobRow} row */
-export function serviceBadge({ healthy, count: total }) {
-  return badge(healthy >= total ? "healthy" : healthy > 0 ? "degraded" : "unhealthy");
-}
-
 /** @param {Api.JobRow} row @param {Api.JobReport} report @param {number} now */
 export function serviceFigures(row, report, now) {
   const is_open = row.ended_at_ms === null;

@@ -19,14 +19,22 @@ export const hasSession = () => secret !== null;
 export const sessionHeaders = () => (secret ? { Authorization: `Bearer ${secret}` } : {});
 export const sessionProtocols = () => (secret ? ["trimast-session", secret] : []);
 
+export class LoggedOut extends Error {}
+
 /** Open or resume the session, if this is the page for sessions. Throws an error for the user.
- * @param {(text: string) => void} notify */
-export async function startSession(notify) {
-  if (!location.pathname.endsWith("/ui")) return;
+ * `notify` learns why the masters refuse this user, and `showProgress` what the login waits for.
+ * @param {(text: string) => void} notify @param {(text: string) => void} showProgress */
+export async function startSession(notify, showProgress) {
+  if (location.pathname.endsWith("/ui")) await openSession(showProgress);
+  setInterval(() => reportEnd(notify), CHECK_MS);
+}
+
+/** @param {(text: string) => void} showProgress */
+async function openSession(showProgress) {
   if (hasLink()) {
     const link = location.hash.slice(LINK_PREFIX.length);
     history.replaceState(null, "", location.pathname);
-    sessionStorage.setItem(STORAGE_KEY, await exchange(link));
+    sessionStorage.setItem(STORAGE_KEY, await exchange(link, showProgress));
   } else if (MOVED.test(location.hash)) {
     const [, moved, route] = location.hash.match(MOVED);
     history.replaceState(null, "", location.pathname + route);
@@ -35,9 +43,8 @@ export async function startSession(notify) {
     sessionStorage.setItem(STORAGE_KEY, await finishSignOn());
   }
   secret = sessionStorage.getItem(STORAGE_KEY);
-  if (!secret) throw new Error("this tab is not logged in; get a link: trimast web --link");
+  if (!secret) throw new LoggedOut("This tab is not logged in. To get a link, run: trimast web --link");
   addEventListener("click", (event) => download(event).catch((error) => alert(`Cannot download the file: ${error.message}`)));
-  setInterval(() => reportEnd(notify), CHECK_MS);
 }
 
 /** Load the same view from another master. Each master has its own storage, so the fragment carries the session.
@@ -62,10 +69,12 @@ export function prepareConnection(address) {
 }
 
 /** Exchange the link for a new secret.
- * @param {string} link */
-async function exchange(link) {
+ * @param {string} link @param {(text: string) => void} showProgress */
+async function exchange(link, showProgress) {
   const chosen = randomSecret();
-  await postToLeader("v1/sessions", { link, secret: chosen });
+  showProgress("Logging in. That needs a leader; if this takes long, see: trimast status");
+  await postToLeader("v1/sessions", { link, secret: chosen }, Infinity);
+  showProgress("");
   return chosen;
 }
 
@@ -74,7 +83,7 @@ async function exchange(link) {
 async function reportEnd(notify) {
   const response = await fetch("v1/permissions", { headers: sessionHeaders() }).catch(/** @returns {null} */ () => null);
   if (response?.ok) notify("");
-  if (response?.status === 401) notify((await response.json()).error);
+  if ([401, 403].includes(response?.status)) notify((await response.json()).error);
 }
 
 /** A link cannot carry the session's header, so its file is fetched here.

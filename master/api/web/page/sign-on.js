@@ -11,9 +11,9 @@ const redirectUri = () => location.origin + location.pathname;
 /** Send a request that needs no session. It is repeated for as long as an election takes.
  * @param {string} path
  * @param {object} fields */
-export async function postToLeader(path, fields) {
+export async function postToLeader(path, fields, attempts = ATTEMPTS_MAX) {
   const body = JSON.stringify(fields);
-  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+  for (let attempt = 0; attempt < attempts; attempt++) {
     const response = await fetch(path, { method: "POST", body, signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(/** @returns {null} */ () => null);
     if (response?.ok) return response.json();
     if (response && response.status !== 503) throw new Error((await response.json()).error);

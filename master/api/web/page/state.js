@@ -18,6 +18,7 @@ export const START = {
   route: { view: "cluster", id: "", query: {} },
   responses: {}, // { data, error, status, query } by the name of the request, for the current view
   samples: [], // what the task of this view uses, oldest first
+  is_output_held: false, // the user has scrolled up in a live file, which must then not move
   pending: null, // title of the operation that waits for a confirmation
   notice: "",
   session_error: "",
@@ -56,17 +57,19 @@ const CHANGES = {
   replayed: (_state, { epoch, ms }) => ({ replay: epoch === null ? null : { epoch, ms } }),
   navigated: (state, { route }) => {
     const fresh = isSameView(route, state.route) ? {} : { responses: {}, samples: [], focus: "main" };
-    return { route, pending: null, notice: "", ...fresh };
+    return { route, pending: null, notice: "", is_output_held: false, ...fresh };
   },
   responded: (state, { name, data, error, status, query }) => {
     // The last response outlasts an error, unless its subject is gone or forbidden, or the query has changed.
     const before = state.responses[name];
+    if (name === "file" && state.is_output_held) return {};
     const is_kept = error && ![403, 404].includes(status) && JSON.stringify(before?.query) === JSON.stringify(query);
     return {
       responses: { ...state.responses, [name]: { data: is_kept ? before?.data : data, error, status, query } },
       samples: name === "usage" && data ? withSample(state.samples, data) : state.samples,
     };
   },
+  scrolled: (_state, { is_held }) => ({ is_output_held: is_held }),
   confirming: (_state, { operation }) => ({ pending: operation, notice: "", focus: operation ? ".confirm button" : ".operations button" }),
   session_checked: (_state, { text }) => ({ session_error: text }),
   notified: (_state, { text }) => ({ notice: text, pending: null, focus: ".operations button" }),
@@ -94,12 +97,18 @@ export function leader(state) {
   return leading.sort((a, b) => b.epoch - a.epoch)[0] ?? null;
 }
 
-/** Whether the leader, or any master if none leads, is connected to this master.
+/** The id of the leader, or undefined. A follower names it even if this browser cannot reach it.
+ * @param {State} state */
+export function leaderId(state) {
+  return leader(state)?.id ?? Object.values(state.masters).find((master) => master.connected && master.leader)?.leader;
+}
+
+/** Whether a master is known to run. Only a leader notices that a peer with an open connection hangs.
  * @param {State} state @param {Master} master */
-export function isRunning(state, { id }) {
+export function isRunning(state, { id, connected }) {
   const leading = leader(state);
-  const reached = leading ? [leading] : Object.values(state.masters).filter((each) => each.connected);
-  return reached.some((each) => each.id === id || each.peers.includes(id));
+  if (leading) return leading.id === id || leading.peers.includes(id);
+  return connected || Object.values(state.masters).some((each) => each.connected && each.state === "following" && each.peers.includes(id));
 }
 
 /** The members of the quorum, without spares and masters that are joining. Empty until they are known.
@@ -114,9 +123,10 @@ export function autopilot({ responses }) {
   return responses.autopilot?.error ? undefined : responses.autopilot?.data;
 }
 
-/** How many more voters may fail before the cluster stops accepting changes. It is negative without a majority.
+/** How many more voters may fail before the cluster stops accepting changes. It is negative without a leader.
  * @param {State} state */
 export function failureTolerance(state) {
+  if (!leaderId(state)) return -1;
   const masters = voters(state).map(({ id }) => state.masters[id]);
   // A member with a new disk does not vote until it has copied the log.
   const healthy = masters.filter((master) => master && isRunning(state, master) && !master.impairment && master.votes !== false);
@@ -129,6 +139,14 @@ export function failureTolerance(state) {
  * @param {Route} one @param {Route} other */
 export function isSameView(one, other) {
   return one.view === other.view && one.id === other.id && ["fence", "framework"].every((name) => one.query[name] === other.query[name]);
+}
+
+/** The subject of the view with the name of its job's user, so that the address means the same to everybody.
+ * @param {State} state */
+export function qualifiedId({ route, responses }) {
+  const name = responses.definition?.data?.qualified_name;
+  if (!name) return route.id;
+  return route.view === "attempt" ? name + /\.\d+\.\w+$/.exec(route.id)[0] : name;
 }
 
 /** @param {string} text */

@@ -20,9 +20,9 @@ export function tasks(state, actions) {
 /** @param {State} state @param {{ has_agent?: boolean, empty?: string }} options */
 export function taskTable(state, { has_agent = true, empty = "No tasks." }) {
   /** @param {Api.TaskRow} row */
-  const ownName = ({ id, name }) => (id.startsWith(name) ? "" : name);
+  const ownName = (row) => (row.id.startsWith(row.name) || shownId(row).startsWith(row.name) ? "" : row.name);
   return loaded(state.responses.tasks, (listing) => [table([
-    ["Task", (task) => link(task.id, "task", task.id, { framework: task.framework_id, agent: task.agent_id, fence: task.fence })],
+    ["Task", (task) => link(shownId(task), "task", task.id, { framework: task.framework_id, agent: task.agent_id, fence: task.fence })],
     ["State", (task) => badge(task.paused ? "paused" : task.state)],
     listing.items.some((task) => task.owner) && ["Owner", (task) => task.owner],
     listing.items.some(ownName) && ["Name", ownName],
@@ -32,4 +32,10 @@ export function taskTable(state, { has_agent = true, empty = "No tasks." }) {
     ["Launched", (task) => ago(task.launched_at_ms, state.now)],
     ["Exit code", (task) => task.exit_code ?? "", true],
   ], listing.items, { key: (task) => `${task.framework_id} ${task.id} ${task.fence}`, empty, label: "tasks" }), pages(state, listing)]);
+}
+
+/** Users do not know the suffix that tells jobs of one name apart. The owner's column does that.
+ * @param {Api.TaskRow} task */
+function shownId({ id, framework_id }) {
+  return framework_id === "jobs" ? id.replace(/~\d+(?=\.)/, "") : id;
 }

@@ -1,0 +1,36 @@
+"""Translates the messages of msgspec, which name Python's types, into words for users."""
+
+import re
+from typing import Final
+
+from msgspec import ValidationError
+
+_WORDS: Final = {
+    "Expected ": "it must be ",
+    "`int`": "a whole number",
+    "`float`": "a number",
+    "`str`": "a string",
+    "`bool`": "true or false",
+    "`array`": "a list",
+    "`object`": "an object",
+    "`null`": "null",
+    "`date`": "a date",
+    " of length ": " with a length ",
+    "<=": "of at most",
+    ">=": "of at least",
+    ", got ": ", not ",
+    "Object missing required field": "it lacks the field",
+    "Object contains unknown field": "it has the unknown field",
+    "Invalid enum value": "it cannot be",
+    "Invalid RFC3339 encoded date": "it must be a date such as 2027-01-31",
+}
+_WORD: Final = re.compile("|".join(map(re.escape, _WORDS)))
+
+
+def explain_validation_error(error: ValidationError) -> str:
+    """Return, for example, `count: it must be a whole number of at most 10000`."""
+    problem, _, path = str(error).partition(" - at `$")
+    problem = problem.replace(" | ", "` or `")
+    problem = _WORD.sub(lambda match: _WORDS[match[0]], problem)
+    field = path.removeprefix(".").removesuffix("`")
+    return f"{field}: {problem}" if field else problem
