@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK_INFO, WALL_OFFSET_MS
 from tests.harness.leader.stored_jobs import StoreCluster
-from tests.harness.registry.users import FOUND
+from tests.harness.registry.access_commands import FOUND
 from tests.simulation.seeds import with_long
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.access.auth import GrantAccess

@@ -72,6 +72,7 @@ class AgentRow(TypedDict):
     roles: str
     needs: str
     drain_at_ms: int | None
+    is_drained: NotRequired[bool]
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):
@@ -388,6 +389,7 @@ class FailureGroup(TypedDict):
 class FilePart(TypedDict):
     text: str
     begin: int
+    end: NotRequired[int]
     bytes: int
 
 # trimast.master.api.jobs.result_routes.ForgottenJobs
@@ -528,6 +530,7 @@ class JobDefinition(TypedDict):
     fields: dict[str, Any]
     may_read_output: bool
     may_control: bool
+    qualified_name: NotRequired[str]
 
 # trimast.master.views.jobs.rows.JobDetails
 class JobDetails(TypedDict):

@@ -1,7 +1,7 @@
 // The page of a job: its summary, and the tabs below it.
 
 import { duration } from "./chart.js";
-import { badge, bar, errorMessage, facts, link, loaded, panel, placeholder, quoted } from "./components.js";
+import { bar, errorMessage, facts, link, loaded, panel, placeholder, quoted } from "./components.js";
 import { ago, clock, count, number } from "./format.js";
 import { cronFigures, runs } from "./cron.js";
 import { h } from "./dom.js";
