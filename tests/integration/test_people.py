@@ -261,6 +261,13 @@ def test_a_user_who_leaves_a_role_starts_nothing_more_in_it(cluster: JoinedClust
     cluster.run("cancel", "leo/common", user=STRANGER)
 
 
+def test_a_search_finds_the_tasks_of_all_jobs_of_one_name(cluster: JoinedCluster) -> None:
+    for user in (OWNER, STRANGER):
+        cluster.run("submit", "--name=twin", "--count=2", "--wait", "--", "true", user=user)
+    found = json.loads(cluster.run("tasks", "--completed", "--name", "twin.1", "--json"))
+    assert sorted(task["owner"] for task in found) == [OWNER, STRANGER]
+
+
 def test_the_rules_of_a_role_bind_its_users(cluster: JoinedCluster) -> None:
     def define(name: str) -> Any:
         return json.loads(cluster.run("job", "versions", name, "--json"))

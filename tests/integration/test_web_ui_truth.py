@@ -10,6 +10,8 @@ from datetime import UTC, datetime
 import pytest
 from playwright.sync_api import expect
 
+from trimast.process.clock import wall_ms
+from trimast.model.units import DAY_MS
 from tests.harness.programs.browser import a_page, needs_browser
 from trimast.jobs.connections import connect
 from trimast.local.failover import leader_of
@@ -113,7 +115,7 @@ def test_usage_takes_two_dates_and_results_have_no_false_digits(shared_cluster):
         expect(page.get_by_title("2469135.782")).to_have_text("2469136")
         go(page, "usage?by=job")
         page.get_by_role("cell", name="digits").wait_for()
-        page.get_by_label("From").fill(f"{today:%Y-%m}-01")
+        page.get_by_role("textbox", name="From").fill(f"{today:%Y-%m}-01")
         expect(page).to_have_url(re.compile(f"from={today:%Y-%m}-01&to={today}"))
         page.get_by_text(f"--from {today:%Y-%m}-01 --to {today} --by job").wait_for()
 
@@ -121,7 +123,7 @@ def test_usage_takes_two_dates_and_results_have_no_false_digits(shared_cluster):
 def test_a_planned_drain_can_be_cancelled(shared_cluster):
     api = connect(shared_cluster.master_addresses).api
     path = f"agents/{shared_cluster.agents[0].agent_id}"
-    api.write("POST", f"/v1/{path}/drain", {"at_ms": 2 * 10**12})
+    api.write("POST", f"/v1/{path}/drain", {"at_ms": wall_ms() + DAY_MS})
     with a_page(shared_cluster.masters[0].http) as page:
         go(page, path.replace("agents", "agent"))
         for _ in range(2):
