@@ -433,7 +433,7 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
     due = [each for each in waiting.values() if each.not_before_ms <= before_ms]
     running = current(registry, holding(registry), info)
     if info.policy.is_gang:
-        return not running and len(due) == len(waiting)
+        return not (running or jobs.is_copying(job)) and len(due) == len(waiting)
     if running and _is_in_first_pull(registry, job):
         return False  # The other instances need the digest that this pull finds.
     return running < info.policy.max_parallel and bool(_has_unstarted(registry, job) or due)
