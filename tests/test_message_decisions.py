@@ -15,6 +15,7 @@ from tests.harness.sources import name_of, sources
 TRANSLATORS = {
     "agent/runtime/podman/error_messages.py": "Podman",
     "agent/sandbox/error_line.py": "the programs of tasks",
+    "master/api/validation_errors.py": "msgspec",
     "master/recovery/encryption.py": "pyrage",
     "master/registry/jobs/history.py": "stored errors of updates",
     "master/migrations/records.py": "older snapshots",

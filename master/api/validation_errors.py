@@ -1,6 +1,5 @@
 """Translates the messages of msgspec, which name Python's types, into words for users."""
 
-import re
 from typing import Final
 
 from msgspec import ValidationError
@@ -24,13 +23,13 @@ _WORDS: Final = {
     "Invalid enum value": "it cannot be",
     "Invalid RFC3339 encoded date": "it must be a date such as 2027-01-31",
 }
-_WORD: Final = re.compile("|".join(map(re.escape, _WORDS)))
 
 
 def explain_validation_error(error: ValidationError) -> str:
     """Return, for example, `count: it must be a whole number of at most 10000`."""
     problem, _, path = str(error).partition(" - at `$")
     problem = problem.replace(" | ", "` or `")
-    problem = _WORD.sub(lambda match: _WORDS[match[0]], problem)
+    for jargon, words in _WORDS.items():
+        problem = problem.replace(jargon, words)
     field = path.removeprefix(".").removesuffix("`")
     return f"{field}: {problem}" if field else problem

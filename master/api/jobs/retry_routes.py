@@ -174,16 +174,11 @@ class RetryRoutes:
         name = job.info.name
         if refusal := validate_index(name, job, check_index):
             raise ApiError.from_refusal(refusal)
-        if error := validate_dependencies(call.registry.jobs, job):
-            raise ApiError(
-                409,
-                f"{show_name(call.registry, name)} would be cancelled again, because {error}; retry"
-                " that job, which also revives this one, or submit this one without it",
-            )
         only = await _select_like(call, job, body)
         info = _derive_version(call, job, body)
         command = _build_command(job, body, only, info)
         async with require_files(self._hold_files, call, command):
+            _check_dependencies(call, job)
             response = await call.commit(command)
         log.info("job_action_requested", job=name, action=JobAction.RETRY, reason=body.reason)
         is_changed = not isinstance(response.outcome, Refused)
@@ -230,6 +225,13 @@ def _find_listed(call: Call, name: str) -> JobRecord:
             " from the list of jobs; submit it again",
         )
     return job
+
+
+def _check_dependencies(call: Call, job: JobRecord) -> None:
+    if error := validate_dependencies(call.registry.jobs, job):
+        name = show_name(call.registry, job.info.name)
+        remedy = "retry that job, which also revives this one, or submit this one without it"
+        raise ApiError(409, f"{name} would be cancelled again, because {error}; {remedy}")
 
 
 def _check_changeable(call: Call, job: JobRecord, *, has_new_code: bool) -> None:

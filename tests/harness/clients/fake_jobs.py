@@ -15,7 +15,8 @@ def a_job(name: str = "web", state: str = "running", **fields: Any) -> dict[str,
 
 
 def an_instance(**fields: Any) -> dict[str, Any]:
-    return dict.fromkeys(InstanceRow.__annotations__, "") | {"number": 0} | fields
+    defaults = {"number": 0, "killed_at_ms": None, "checkpoint": None}
+    return dict.fromkeys(InstanceRow.__annotations__, "") | defaults | fields
 
 
 def details(job: dict[str, Any], **fields: Any) -> dict[str, Any]:

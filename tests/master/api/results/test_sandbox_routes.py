@@ -118,9 +118,9 @@ def test_a_file_is_read_in_parts_from_its_end(
 
     async def test(client: Client) -> None:
         part = partial(get, client, f"{TASK}/file", **FILE)
-        assert await part() == {"text": "GHIJ", "begin": 26, "bytes": 30}
-        assert await part(offset=1) == {"text": "BCDE", "begin": 1, "bytes": 30}
-        assert await part(offset=99) == {"text": "", "begin": 30, "bytes": 30}
+        assert await part() == {"text": "GHIJ", "begin": 26, "end": 30, "bytes": 30}
+        assert await part(offset=1) == {"text": "BCDE", "begin": 1, "end": 5, "bytes": 30}
+        assert await part(offset=99) == {"text": "", "begin": 30, "end": 30, "bytes": 30}
 
     with_agent(agent_with_data(tmp_path), test)
 

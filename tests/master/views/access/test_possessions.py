@@ -35,6 +35,7 @@ LISTED = """
     access grants names_of_keys sessions tokens
 """
 DETAILS_OF_LISTED = """
+    held_by_job
     tasks used held volume_mib operations tasks_of_executor extra_bytes next_of states_of
     gpu_loads
     instances waiting prefetched postponed failing surging running finished dependents readers
