@@ -123,8 +123,13 @@ def _write_file(parent: int, name: str, entry: Entry, contents: Iterator[bytes])
     mode = 0o700 if entry.is_executable else 0o600
     file = os.open(name, _NEW_FILE | os.O_NOFOLLOW | os.O_CLOEXEC, mode, dir_fd=parent)
     try:
+        size = 0
         for chunk in contents:
-            write_all(file, chunk)
+            size += len(chunk)
+            if size < entry.size and chunk == bytes(len(chunk)):
+                os.lseek(file, size, os.SEEK_SET)  # A sparse file must not grow in its copy.
+            else:
+                write_all(file, chunk)
         if entry.dropped:
             record_dropped(file, entry.dropped)
             if not dropped_bytes(file):  # Readers would take the output for complete.

@@ -4,15 +4,19 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from trimast.jobs.api import JobApi
-from trimast.jobs.locations import JobLocations, Location
+from trimast.jobs.locations import Gaps, JobLocations, Location
 from trimast.jobs.outputs import read_files
 from trimast.model.jobs.choices import ONLY_LOGS
 from trimast.output.protocol import Entry, is_stream_or_bytecode
 
 
-def mark_fetched(client: JobApi, found: JobLocations) -> None:
-    """Call this after all results at these locations have been delivered without a gap."""
-    if found.is_whole:
+def mark_fetched(client: JobApi, found: JobLocations, gaps: Gaps) -> None:
+    """Call this after all files at these locations have been delivered, apart from the gaps.
+
+    What failed instances have written are logs, so the job counts as fetched without them.
+    """
+    failed = (number for place in found.in_states("failed").locations for number in place.numbers)
+    if found.is_whole and not gaps.by_number.keys() - failed:
         client.mark_fetched(found.job)
 
 

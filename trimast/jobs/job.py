@@ -308,8 +308,8 @@ class Job:
             self._confirm(found)
             warning = outputs.deliver(found, pattern, destination, fetched, gaps)
         self._report(found, gaps, is_partial=partial)
-        if pattern == "*" and not (gaps or self.results):
-            mark_fetched(self._client, found)
+        if pattern == "*" and not self.results:
+            mark_fetched(self._client, found, gaps)
         _warn_about_results(found, stacklevel=3)
         if warning:
             warnings.warn(warning, PartialResults, stacklevel=2)

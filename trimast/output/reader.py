@@ -224,7 +224,11 @@ class Reader:
         if self.is_empty and errors and not any(error.is_refused for error in errors.values()):
             missing = self.attempts._replace(numbers=sorted(errors))
             nobody = replace(self, agent=None, agent_state=_NEEDLESS, attempts=missing)
-            errors = {number: errors[number] for number in from_agent(nobody)}
+            # Empty results cannot be lost, so another attempt is no remedy.
+            errors = {
+                number: error if errors[number].is_lost else errors[number]
+                for number, error in from_agent(nobody).items()
+            }
         return errors
 
     def _read_single(
@@ -378,7 +382,7 @@ def _list_empty_streams(attempts: Attempts, query: FileQuery) -> Iterator[File]:
 def _combine_holders(first: ReadError, second: ReadError) -> ReadError:
     """Return why neither of two holders has delivered."""
     return ReadError(
-        f"{first}; {second}",
+        "; ".join(dict.fromkeys((str(first), str(second)))),
         max(first.status, second.status),
         is_lost=first.is_lost and second.is_lost,
         is_transient=first.is_transient or second.is_transient,

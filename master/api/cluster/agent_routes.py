@@ -15,9 +15,8 @@ from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.records import AgentRecord
 from trimast.master.registry.request_outcomes import RequestOutcome
-from trimast.master.registry.results.holders import count_results_only_on
 from trimast.master.views.cluster.agent_health import LISTED_STATES, listed_state
-from trimast.master.views.cluster.results import count_awaited_results
+from trimast.master.views.cluster.results import count_awaited_results, count_needed_only_on
 from trimast.master.views.frameworks.details import (
     ReservationRow,
     VolumeRow,
@@ -56,7 +55,7 @@ class AgentDetails(Struct, frozen=True):
         agent: The agent, as in the list of agents.
         reservations: The resources that are reserved for each role.
         volumes: Its persistent volumes.
-        results: For each job, how many successful instances have results that depend on this agent.
+        results: For each job, how many successful instances have unfetched results only here.
         checkpoints: For each job, how many checkpoints depend on this agent.
         awaited_results: How many of the results another agent is about to copy. A drain is
             complete when it has neither these, nor checkpoints, nor tasks.
@@ -165,7 +164,7 @@ class AgentRoutes:
         """
         agent = _find(call, agent_id)
         registry = call.registry
-        results = count_results_only_on(registry, agent.agent_id)
+        results = count_needed_only_on(registry, agent.agent_id)
         checkpoints = count_only_on(registry, agent.agent_id)
         return AgentDetails(
             agent_row(registry, agent, call.state),

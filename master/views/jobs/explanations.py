@@ -192,7 +192,7 @@ def _explain_versions(
     is_blocked = name in state.jobs.rollouts.without_room
     first = _find_neediest_version(state, job)
     survey = _find_survey(state, first, surveys)
-    yield from explain(
+    lines = explain(
         job=replace(job, info=first.info),
         running=jobs.number_running(name),
         retrying=len(jobs.waiting.get(name, ())),
@@ -201,8 +201,11 @@ def _explain_versions(
         holder_of=partial(holder_of, state),
     )
     if jobs.is_copying(job):
+        yield from islice(lines, 1)
         yield "  it finishes once its results are on two agents"
-    elif _is_waiting(state, job):
+        return
+    yield from lines
+    if _is_waiting(state, job):
         yield from _explain_full_disks(state, survey)
     if is_blocked and not job.info.policy.is_gang and count_stoppable(state, job.info) <= 0:
         yield f"  {UNAVAILABLE}"

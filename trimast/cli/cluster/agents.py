@@ -112,7 +112,10 @@ def _format_usage(usage: MachineUsage) -> str:
 @click.command()
 @click.argument("agent", shell_complete=complete_agent)
 @click.option(
-    "--wait", "waits", is_flag=True, help="Wait until the agent has no tasks or checkpoints left."
+    "--wait",
+    "waits",
+    is_flag=True,
+    help="Wait until its tasks end, and other agents have its data.",
 )
 @click.option(
     "--deadline", help="End all tasks within this duration, such as 10m.  [default: never]"

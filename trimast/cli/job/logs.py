@@ -525,8 +525,8 @@ def fetch(
                 print_message(warning)
         gaps.merge(undecided)
         report_gaps(found, gaps, is_partial=is_partial)
-        if source.client is not None and pattern == "*" and not gaps:
-            mark_fetched(source.client, found)
+        if source.client is not None and pattern == "*":
+            mark_fetched(source.client, found, gaps)
     print_caveats(found)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")

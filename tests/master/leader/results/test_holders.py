@@ -9,7 +9,7 @@ from trimast.master.leader.holders.policy import ABSENCE_TIMEOUTS
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.records import Drain
 from trimast.master.registry.results.eviction import EvictJobs
-from trimast.master.views.cluster.results import count_awaited_results
+from trimast.master.views.cluster.results import count_awaited_results, count_needed_only_on
 from trimast.model.jobs.scarcity import Cause
 
 ON_A1 = ["hostname=a1"]
@@ -203,3 +203,10 @@ def test_a_pool_releases_a_machine_whose_results_are_copied(cluster):
     cluster.copy(15_000)
     assert cluster.state() == "done"
     assert cluster.registry.pool_machines[machine].stage.is_leaving
+
+
+def test_a_drain_does_not_warn_about_fetched_results(cluster):
+    cluster.compute()
+    assert count_needed_only_on(cluster.registry, "a1") == {"job": 1}
+    mark_fetched(cluster, "job")
+    assert count_needed_only_on(cluster.registry, "a1") == {}
