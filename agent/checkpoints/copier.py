@@ -52,7 +52,7 @@ TRIES_PER_POLL: Final = 5
 IDLE_PER_BUSY: Final = 9
 """So listings and copies take at most a tenth of the time."""
 THREADS_PER_USER: Final = 2
-NEVER_STILL: Final = "its files change faster than they can be copied; save less often"
+NEVER_STILL: Final = "its files change faster than they can be copied"
 NO_ROUND: Final = "it waits for the leader, for a transfer, or for the rest of its gang"
 
 
@@ -143,6 +143,8 @@ class _Copier:
         self._unchanged_s = time.monotonic()
         """The last time at which the directory is known to have been equal to its checkpoint."""
         self._busy_s = 0.0
+        self._newest = "them"
+        """The file that has changed last, apart from growing logs."""
 
     async def run(self) -> None:
         while True:
@@ -150,7 +152,8 @@ class _Copier:
             try:
                 await self._poll()
             except StillChanging:
-                self._report_delay(NEVER_STILL)
+                remedy = f"save {self._newest} less often, or outside the directory"
+                self._report_delay(f"{NEVER_STILL}; {remedy}")
             except OSError as error:
                 # The error may name a file, so only the owner's `job show` has it.
                 if not self.problem:
@@ -189,6 +192,11 @@ class _Copier:
         """Return whether the directory differs from its newest checkpoint, and whether it rests."""
         listing = self._watch.refresh()
         is_quiet = self._watch.measure_quiet_s() >= QUIET_S
+        entries = listing.entries
+        files = (path for path in entries.keys() - self._watch.logs if entries[path].has_contents)
+        self._newest = printable(
+            max(files, key=lambda path: entries[path].ctime_ns, default="them")
+        )
         if self._copied is not None:
             copy_id, copied = self._copied
             # A copy that the log has not recorded is deleted.

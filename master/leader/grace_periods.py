@@ -54,7 +54,12 @@ def find_grace_ms(state: LeaderState, task: TaskRecord) -> int:
 
 
 def find_kill_time_ms(state: LeaderState, task: TaskRecord) -> int | None:
-    """Return the cluster time at which a stop or a drain sends SIGKILL, or None if none does."""
+    """Return the cluster time at which a stop or a drain sends SIGKILL, or None if none does.
+
+    No signal reaches an absent agent, so the time is unknown then too.
+    """
+    if task.agent_id in state.agents.outages:
+        return None
     times_ms = [_find_deadline_ms(state, task)]
     if task.kill is not None and task.kill.at_ms:
         times_ms.append(task.kill.at_ms + find_grace_ms(state, task))

@@ -31,12 +31,12 @@ def measure_run(
     task: TaskRecord, agent: AgentRecord | None, clock: ClockReading, last: StatusUpdate | None
 ) -> Run:
     """Return the run of a task so far, or the whole run if `last` is its terminal update."""
-    end_ms = _find_end_ms(task, agent, clock, last)
+    end_ms = max(task.launched_clock_ms, _find_end_ms(task, agent, clock, last))
     if last is not None and last.summary is not None and last.summary.run_ms:
         return Run(max(0, end_ms - last.summary.run_ms), end_ms)
     if not _has_started(task, last):
         return Run(end_ms, end_ms)
-    return Run(min(task.launched_clock_ms, end_ms), end_ms)
+    return Run(task.launched_clock_ms, end_ms)
 
 
 def _find_end_ms(

@@ -19,13 +19,13 @@ from trimast.master.registry.access.auth_state import (
 from trimast.master.registry.access.sign_on_records import GroupGrant, Member, Provider, Renewal
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
+from trimast.master.registry.cluster.agent_backup_record import AgentBackupRecord
 from trimast.master.registry.cluster.drill_records import DrillHistory
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.cluster.usage import UsageKey
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.records import (
-    AgentBackupRecord,
     AgentRecord,
     AutopilotRecord,
     BackupRecord,

@@ -25,6 +25,7 @@ from trimast.master.migrations.stored_jobs import (
     restore_submission,
 )
 from trimast.master.registry.checkpoints.table import Lineage
+from trimast.master.registry.cluster.agent_backup_record import AgentBackupRecord
 from trimast.master.registry.cluster.drill_records import DrillHistory
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -34,13 +35,7 @@ from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.registry.records import (
-    AgentBackupRecord,
-    AutopilotRecord,
-    ClusterIdentity,
-    IdCounter,
-    TaskRecord,
-)
+from trimast.master.registry.records import AutopilotRecord, ClusterIdentity, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import SECTIONS, RegistrySnapshot
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName

@@ -20,7 +20,7 @@ MODULES_MAX: Final = {
     "run": 168,
     "submit": 168,
     "agent": 580,
-    "master": 860,
+    "master": 915,
 }
 """The budget of each command and server: about 3 % more than it has needed."""
 

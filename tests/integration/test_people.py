@@ -265,7 +265,7 @@ def test_a_search_finds_the_tasks_of_all_jobs_of_one_name(cluster: JoinedCluster
     for user in (OWNER, STRANGER):
         cluster.run("submit", "--name=twin", "--count=2", "--wait", "--", "true", user=user)
     found = json.loads(cluster.run("tasks", "--completed", "--name", "twin.1", "--json"))
-    assert sorted(task["owner"] for task in found) == [OWNER, STRANGER]
+    assert sorted(task["id"] for task in found) == ["twin.1.0", "twin~2.1.0"]
 
 
 def test_the_rules_of_a_role_bind_its_users(cluster: JoinedCluster) -> None:

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -14,6 +15,7 @@ from trimast.jobs.script_files import SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import (
     BATCH_ENTRY,
+    SLURM_GRACE_S,
     SLURM_IDS,
     SLURM_REQUEUE,
     SLURM_SCRIPT,
@@ -143,6 +145,9 @@ class BatchJob:
         variables |= {**job.env, SLURM_IDS: ""}
         if not self.fields.get("at_most_once"):
             variables[SLURM_REQUEUE] = str(_REQUEUE_EXIT_CODE)
+        if grace := job.verbatim.get("kill_grace"):
+            with suppress(ValueError):  # The parser of the job reports that.
+                variables[SLURM_GRACE_S] = str(max(1, duration_ms(str(grace)) // 1000))
         verbatim = {
             key: job.verbatim[key] for key in job.verbatim if key not in ("output", "error")
         }

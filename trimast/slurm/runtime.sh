@@ -112,6 +112,7 @@ _export_job_variables() {
     export SLURM_JOB_UID=$UID SLURM_JOB_USER=${USER:-$(id -un 2>/dev/null)}
     [[ $SLURM_SUBMIT_DIR != . ]] || SLURM_SUBMIT_DIR=$PWD
     export SLURM_SUBMIT_DIR=${SLURM_SUBMIT_DIR:-$MESOS_SANDBOX} SLURM_TMPDIR=$_state/tmp
+    ((TRIMAST_ATTEMPT == 0)) || export SLURM_RESTART_COUNT=$TRIMAST_ATTEMPT
     [[ -z $SLURM_GPUS ]] || export SLURM_JOB_GPUS=$TRIMAST_GPUS
     # The mpiexec of MPICH and of Intel MPI would otherwise ask Slurm to start its processes.
     export HYDRA_LAUNCHER=fork I_MPI_HYDRA_BOOTSTRAP=fork
@@ -225,7 +226,7 @@ _run_job() {
     exit $_code
 }
 
-# Ends the attempt, and asks for another. As in Slurm, the script and its tasks get SIGTERM, and SIGKILL 30 s later.
+# Ends the attempt, and asks for another. As in Slurm, the script and its tasks get SIGTERM, and SIGKILL after a grace period.
 _requeue() {
     local _script
     [[ $TRIMAST_SLURM_REQUEUE ]] || _refuse "the job cannot be requeued, because it has --no-requeue"
@@ -241,7 +242,7 @@ _requeue() {
         trap '' "${_stop_signals[@]}"
         sleep 0.2 # The caller learns of the success first.
         _send_signal TERM ''
-        timeout 30 tail -f -s 0.2 --pid="$_script" /dev/null || _send_signal KILL ''
+        timeout "${TRIMAST_SLURM_GRACE_S:-30}" tail -f -s 0.2 --pid="$_script" /dev/null || _send_signal KILL ''
     ) </dev/null &>/dev/null &
 }
 

@@ -1,5 +1,7 @@
 """Schedules the checks and time limits of running tasks, and kills the tasks that fail them."""
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from trimast.agent.core.effects import AgentEffect, RunProbe, WriteTimeLimit
@@ -23,6 +25,8 @@ TICK_MS = 10
 """The unit of `start_ticks`: Linux reports start times in hundredths of a second."""
 
 TIMER_OF = {ProbePurpose.HEALTH: TimerKind.HEALTH_CHECK, ProbePurpose.CHECK: TimerKind.CHECK}
+STALL_MS: Final = 1_000
+"""A timer that fires this late shows that the agent has not been running."""
 
 
 def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: bool) -> None:
@@ -59,7 +63,8 @@ def apply_time_limit(state: AgentState, task: Task) -> list[AgentEffect]:
         state.timers.cancel(timer)
         return []
     limit_ms = watch.max_completion_ms + task.frozen_ms
-    state.timers.set(timer, task.watched_since_ms + limit_ms)
+    task.limit_due_ms = task.watched_since_ms + limit_ms
+    state.timers.set(timer, task.limit_due_ms)
     if SLURM_SIGNAL not in dict(watch.environment):
         return []
     assert state.agent_id is not None
@@ -101,6 +106,11 @@ def stop_watching(state: AgentState, task: Task) -> None:
 
 def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
     """Kill a task that has reached its maximum run time."""
+    if task.metadata.needs_lease and now_ms > task.limit_due_ms + STALL_MS:
+        # The agent has stalled, so the launcher's report that the task is frozen may be unread.
+        task.limit_due_ms = now_ms + STALL_MS
+        state.timers.set(Timer(TimerKind.COMPLETION, task.key), task.limit_due_ms)
+        return []
     effects = kill_task(state, task, grace_of(state, task), stamps, now_ms, reports_killed=False)
     if task.kill is not None and not task.kill.reports_killed:
         task.kill.failure_reason = StatusReason.MAX_COMPLETION_TIME_REACHED

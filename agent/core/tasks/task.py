@@ -282,6 +282,7 @@ class Task:
             requested, and whether they exist.
         watched_since_ms: When its time limit began to count, or None unless its process runs.
         is_frozen, frozen_ms: See `ProcessFrozen`. The launcher repeats them after a restart.
+        limit_due_ms: The time to which the timer for its time limit is set.
         healthy, check: The latest results of its checks.
         acknowledged: Acknowledged statuses that its executor may still resend.
         pid, start_ticks, boot_id: Identify its main process; pid is 0 while there is none.
@@ -314,6 +315,7 @@ class Task:
     is_paused: bool = False
     is_frozen: bool = False
     frozen_ms: int = 0
+    limit_due_ms: int = 0
     over_disk: OverDisk | None = None
     full_disk: FullDisk | None = None
     wants_links: bool = False

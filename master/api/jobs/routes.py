@@ -29,6 +29,7 @@ from trimast.master.api.jobs.responses import (
     replay_action,
     replay_submission,
 )
+from trimast.master.api.jobs.restarts import check_move, validate_restart
 from trimast.master.api.jobs.result_routes import forget_past
 from trimast.master.api.jobs.same_job import match_stored_job
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
@@ -36,7 +37,6 @@ from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
-from trimast.master.leader.services.replacements import can_move
 from trimast.master.registry.access.ownership import bind_stored_files
 from trimast.master.registry.jobs.names import choose_key, list_namesakes
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
@@ -523,19 +523,8 @@ class JobRoutes:
         name = show_name(call.registry, job.info.name)
         index = parse_number(job, number)
         instance = call.registry.jobs.instance(job.info.name, index)
-        is_running = instance is not None and instance.is_running and not instance.stopping
-        if is_running and (error := _validate_restart(call, job, name)):
-            raise ApiError(409, f"cannot move {name}.{index}: {error}")
-        if is_running and job.info.run.claims:
-            raise ApiError(
-                409, f"{name}.{index} stays on the agent with its data; see: trimast volume list"
-            )
-        if is_running and not can_move(call.leader.state, job, index):
-            raise ApiError(
-                409,
-                f"no other agent can take {name}.{index} now, so it keeps running; to restart the "
-                f"job where it can run: trimast job restart {name}",
-            )
+        if instance is not None and instance.is_running and not instance.stopping:
+            check_move(call, job, name, index)
         response = await call.commit(StopInstances(job.info.name, (index,), StopReason.MOVED))
         is_changed = not isinstance(response.outcome, Refused) and bool(response.outcome.tasks)
         return JobActionResult(name, is_changed, item_of(job, index))
@@ -623,19 +612,6 @@ def find_revision(call: Call, name: JobName) -> JobRevision:
     return call.outcome.job
 
 
-def _validate_restart(call: Call, job: JobRecord, name: str) -> str | None:
-    """Return why no instance of an unfinished job would start again, or None."""
-    if job.cancelled:
-        return f"it is being cancelled; afterwards, run: trimast job retry {name}"
-    if job.schedule is not None:
-        return "it is a cron job; name one of its runs"
-    if job.held:
-        return f"it is held, so nothing would start again; first run: trimast job release {name}"
-    if not job.info.policy.is_service and not call.registry.jobs.number_running(job.info.name):
-        return f"no instance is running; see: trimast explain {name}"
-    return None
-
-
 async def _control(
     call: Call, name: str, action: JobAction, body: JobActionRequest
 ) -> JobActionResult:
@@ -643,7 +619,7 @@ async def _control(
     name = show_name(call.registry, job.info.name)
     if action in (JobAction.RESTART, JobAction.HOLD) and job.ended_at_ms is not None:
         raise ApiError(409, f"cannot {action} {name}: it has finished; see: trimast job retry")
-    if action is JobAction.RESTART and (error := _validate_restart(call, job, name)):
+    if action is JobAction.RESTART and (error := validate_restart(call, job, name)):
         raise ApiError(409, f"cannot restart {name}: {error}")
     if action is JobAction.HOLD and job.cancelled:
         raise ApiError(409, f"cannot hold {name}: it is being cancelled")

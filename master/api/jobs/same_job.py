@@ -11,13 +11,14 @@ from msgspec.structs import replace
 from trimast.master.api.jobs.parser import keep_stored_grace, keep_stored_strategy
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import CommandInfo
-from trimast.model.jobs.choices import SLURM_REQUEUE
+from trimast.model.jobs.choices import SLURM_GRACE_S, SLURM_REQUEUE
 from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.provenance import find_content_digest
 
 _MACHINE_VARIABLES: Final = (
     CONTEXT_VARIABLE,
+    SLURM_GRACE_S,
     SLURM_REQUEUE,
     "SLURM_SUBMIT_HOST",
     "TRIMAST_SLURM_RUNTIME",

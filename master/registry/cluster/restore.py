@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading, ClusterMs
+from trimast.master.registry.cluster.agent_backup_record import AgentBackupRecord
 from trimast.master.registry.cluster.drill_records import DrillResult
 from trimast.master.registry.cluster.drills import finish_open_drill
 from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
-from trimast.master.registry.records import AgentBackupRecord, BackupRecord, IdCounter, TaskRecord
+from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.model.drills import DrillStage
 from trimast.model.ids import JobName

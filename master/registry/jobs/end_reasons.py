@@ -60,7 +60,7 @@ def describe_unreported(state: RegistryState, task: TaskRecord, stopping: StopRe
         attempt=task.instance_id.attempt,
         agent_id=task.agent_id,
         reason=reason,
-        ended_at_ms=state.clock.to_wall(run.end_ms),
+        ended_at_ms=max(0, state.clock.to_wall(run.end_ms)),
         run_ms=max(0, run.duration_ms),
         message=message,
     )
@@ -103,7 +103,7 @@ def describe_attempt(
     is_unmeasured = update.summary is None and reason is not EndReason.NEVER_STARTED
     if is_unmeasured or (not run_ms and state.follows(Rule.MEASURE_RUNS)):
         run = state.run_of(task, update)
-        ended_at_ms = state.clock.to_wall(run.end_ms)
+        ended_at_ms = max(0, state.clock.to_wall(run.end_ms))
         run_ms = run.duration_ms
     start_error = update.start_error if reason is EndReason.NEVER_STARTED else None
     return Attempt(

@@ -1,4 +1,7 @@
-"""What the tasks of each job hold. A task keeps its role, even if its job gets another one."""
+"""Sums what the tasks of each job hold.
+
+A task keeps its role, even if its job gets another one.
+"""
 
 from trimast.model.ids import JobName
 from trimast.model.resources import NOTHING, Resources

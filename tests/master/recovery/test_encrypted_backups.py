@@ -32,7 +32,8 @@ from trimast.master.recovery.archive import ArchiveWriter
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
 from trimast.master.recovery.encryption import decrypt_parts, encrypt_parts, read_keys
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.records import AgentBackupRecord, BackupRecord, SecretKey, SecretRecord
+from trimast.master.registry.cluster.agent_backup_record import AgentBackupRecord
+from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.policy import CurrentPolicy

@@ -29,6 +29,7 @@ from trimast.master.registry.access.sign_on_records import Member, Renewal
 from trimast.master.registry.apply import apply
 from trimast.master.registry.checkpoints.table import Checkpoint, Lineage
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.agent_backup_record import AgentBackupRecord
 from trimast.master.registry.cluster.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from trimast.master.registry.cluster.drill_records import DrillHistory, DrillPlan, DrillRecord
 from trimast.master.registry.cluster.pool_records import PoolInfo
@@ -65,7 +66,6 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction, Submi
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import (
-    AgentBackupRecord,
     AgentCopy,
     ClusterIdentity,
     Drain,

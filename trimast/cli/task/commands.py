@@ -80,7 +80,7 @@ def logs(
     """Print the output of a task.
 
     With --follow, wait for a job instance that has not started yet. What the agent no longer has
-    is read from the job's result store.
+    is read from the other holder, or from the job's result store.
     """
     masters = resolve_masters(target, waits=True)
     name = "stderr" if is_stderr else "stdout"

@@ -99,6 +99,8 @@ BATCH_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm
 """The words that precede the command of a Slurm script."""
 SLURM_SCRIPT: Final = "TRIMAST_SLURM_SCRIPT"
 """The variable with the copy of a Slurm script."""
+SLURM_GRACE_S: Final = "TRIMAST_SLURM_GRACE_S"
+"""The time from the SIGTERM of `scontrol requeue` to its SIGKILL."""
 SLURM_REQUEUE: Final = "TRIMAST_SLURM_REQUEUE"
 """The variable with the exit code by which a Slurm script asks for another attempt."""
 SLURM_SIGNAL: Final = "TRIMAST_SLURM_SIGNAL"

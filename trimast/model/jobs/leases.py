@@ -20,6 +20,10 @@ def needs_lease(job: JobInfo) -> bool:
     policy = job.policy
     if policy.is_service or policy.is_at_most_once or policy.lost_after_ms is None:
         return False
+    return writes_outside_sandbox(job)
+
+
+def writes_outside_sandbox(job: JobInfo) -> bool:
     run = job.run
     if has_writable_volume(run.template):
         return True

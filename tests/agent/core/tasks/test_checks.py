@@ -330,3 +330,13 @@ def test_the_inventory_says_whether_a_service_is_ready(fields: dict[str, object]
     [service] = inventory.services
     assert len(service.ports) == 1
     assert service.is_ready == (not fields)
+
+
+def test_after_a_stall_the_launcher_is_heard_before_the_time_limit_applies():
+    agent = agent_with(replace(task_info(), max_completion_ms=10_000))
+    task = agent.state.tasks[KEY]
+    task.metadata = replace(task.metadata, needs_lease=True)
+    assert of_type(agent.handle(ev.DeadlinePassed(), 50_000), TerminateProcess) == []
+    agent.handle(ev.ProcessFrozen(KEY, FENCE, False, 46_000), 50_100)
+    assert of_type(agent.handle(ev.DeadlinePassed(), 55_999), TerminateProcess) == []
+    assert of_type(agent.handle(ev.DeadlinePassed(), 56_000), TerminateProcess) != []

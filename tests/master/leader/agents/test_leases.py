@@ -9,6 +9,8 @@ from tests.harness.leader.training import A1, A2, Training
 from tests.simulation.seeds import with_long
 from trimast.master.leader.jobs.leases import can_renew, still_counts
 from trimast.master.registry.cluster.agents import RemoveAgent
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.model.agent_link import Stall
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import SHARED_DIRECTORY_VARIABLE
@@ -128,3 +130,11 @@ def test_nobody_waits_for_a_lease_that_cannot_matter(cause: str) -> None:
         training.decide(RemoveAgent(A1))
         advance(training, 3)
     assert has_successor(training)
+
+
+def test_a_move_starts_no_second_writer_beside_one_without_a_lease():
+    training = start_writer(lost_after="never")
+    training.disconnect(A1)
+    training.decide(StopInstances("job", (0,), StopReason.MOVED))
+    training.wait(3 * LEASE_MS)
+    assert training.all_running == [FIRST]

@@ -1,0 +1,42 @@
+"""Refuses to stop instances that would not start again, or would then run twice."""
+
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Call
+from trimast.master.leader.services.replacements import can_move
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.model.jobs.leases import writes_outside_sandbox
+
+
+def validate_restart(call: Call, job: JobRecord, name: str) -> str | None:
+    """Return why no instance of an unfinished job would start again, or None."""
+    if job.cancelled:
+        return f"it is being cancelled; afterwards, run: trimast job retry {name}"
+    if job.schedule is not None:
+        return "it is a cron job; name one of its runs"
+    if job.held:
+        return f"it is held, so nothing would start again; first run: trimast job release {name}"
+    if not job.info.policy.is_service and not call.registry.jobs.number_running(job.info.name):
+        return f"no instance is running; see: trimast explain {name}"
+    return None
+
+
+def check_move(call: Call, job: JobRecord, name: str, number: int) -> None:
+    """Raise ApiError unless a running instance can continue on another agent."""
+    instance = f"{name}.{number}"
+    if error := validate_restart(call, job, name):
+        raise ApiError(409, f"cannot move {instance}: {error}")
+    agent_id = call.registry.task_of_instance(job.info.name, number).agent_id
+    lacks_lease = job.info.policy.lost_after_ms is None and writes_outside_sandbox(job.info)
+    if lacks_lease and agent_id in call.leader.state.agents.outages:
+        remedy = f"if its machine is gone, an operator runs: trimast agent remove {agent_id}"
+        raise ApiError(409, f"{instance} may still write to its shared directory; {remedy}")
+    if job.info.run.claims:
+        raise ApiError(
+            409, f"{instance} stays on the agent with its data; see: trimast volume list"
+        )
+    if not can_move(call.leader.state, job, number):
+        raise ApiError(
+            409,
+            f"no other agent can take {instance} now, so it keeps running; to restart the "
+            f"job where it can run: trimast job restart {name}",
+        )
