@@ -5,6 +5,7 @@ and the order of their keys differs between masters.
 """
 
 from collections import Counter
+from itertools import filterfalse
 from typing import Final
 
 from msgspec import Struct, field
@@ -76,7 +77,7 @@ class JobCensus(Struct):
         """Return the oldest batch job in `untried`. A service is judged by its instances."""
         for period in sorted(self.untried):
             submitted_ms = self.untried[period]
-            if names := [name for name in submitted_ms if name not in self.services]:
+            if names := list(filterfalse(self.services.__contains__, submitted_ms)):
                 return min(names, key=submitted_ms.__getitem__)
         return None
 
