@@ -168,7 +168,8 @@ class DrillRunner:
         detail = ""
         if damage:
             stage = DrillStage.FAILED
-            detail = f"tasks were affected: {damage}; see: trimast job show {drill.plan.canary}"
+            canaries = f"trimast jobs --completed --name '{drill.plan.canary}*'"
+            detail = f"tasks were affected: {damage}; see: {canaries}"
         return DrillResult(
             stage=stage,
             detail=detail,

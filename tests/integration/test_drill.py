@@ -82,7 +82,8 @@ def test_an_operator_drills_the_cluster_of_the_login(tmp_path: Path) -> None:
         for _ in range(2):
             cluster.set_up("join", cluster.token("master"))
         assert "canary job" in cluster.run("drill", "kill-leader", "--yes", code=1)
-        cluster.set_up("join", cluster.token("agent"))
+        for _ in range(2):
+            cluster.set_up("join", cluster.token("agent"))
         cluster.log_in("vera", "viewer")
         cluster.log_in("otto", "operator")
         assert "vera" in cluster.run("kill-leader", "--yes", user="vera", code=1)

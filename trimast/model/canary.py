@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from trimast.model.jobs.choices import ONLY_LOGS
 from trimast.model.value import Value
 
 RECORD_FILE: Final = "canary"
@@ -124,6 +125,8 @@ def describe_canary(
         "memory": 16,
         "strategy": "spread",
         "time_limit": f"{time_limit_s}s",
+        # Otherwise its records would be kept for good, and a copy would count as a second start.
+        "labels": {ONLY_LOGS: "true"},
     }
     if role:
         fields["role"] = role

@@ -152,5 +152,8 @@ class PolicyRoutes:
             replace(self._policy.read(), **{name: value}).check()  # type: ignore[arg-type]
         if isinstance(value, Passwords) and value.granted and self._config.identity is None:
             raise ValueError(f"{name}: {NEEDS_CERTIFICATES}")
+        own_ports = (self._config.http_port, self._config.grpc_port, self._config.raft_port)
+        if name in ("shared_dns_port", "shared_zookeeper_port") and value in own_ports:
+            raise ValueError(f"{name}: the masters already use port {value}; choose another one")
         if name == "backup_store" and value and self._config.backup_dir is None:
             raise ValueError("backup_store needs backup_dir; first add that to each master's file")

@@ -2,7 +2,7 @@
 
 import shlex
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 from operator import attrgetter
@@ -17,6 +17,7 @@ from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import INDEXES_PER_BLOCK
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.jobs.rows import JobRow, job_row
+from trimast.model.ids import JobName
 from trimast.model.jobs.choices import BATCH_ENTRY
 from trimast.model.jobs.names import name_of
 
@@ -50,9 +51,12 @@ def select_jobs(
         name = name_of(job.info.name)
         return fnmatchcase(f"{job.user}/{name}" if "/" in pattern else name, pattern)
 
+    def is_failed_service(job: JobRecord) -> bool:
+        return job.info.policy.is_service and registry.jobs.state_of(job) is JobState.FAILED
+
     def matches(job: JobRecord) -> bool:
         return (
-            (includes_finished or job.ended_at_ms is None)
+            (includes_finished or job.ended_at_ms is None or is_failed_service(job))
             and (not owner or owner == job.user)
             and (state is None or state is registry.jobs.state_of(job))
             and (not pattern or has_name(job))
@@ -95,7 +99,9 @@ def _find_candidates(
     if state in (None, JobState.WAITING):
         return partial(_seek, registry)
     jobs = registry.jobs
-    names = jobs.instances if state is JobState.RUNNING else jobs.finished
+    names: Iterable[JobName] = jobs.finished
+    if state is JobState.RUNNING:
+        names = jobs.instances.keys() | jobs.census.awaiting_copies.keys()
     return filter(None, map(jobs.records.get, list(names)))
 
 

@@ -185,7 +185,7 @@ class JobRoutes:
         """List jobs, in the order of their submission.
 
         Args:
-            completed: Include finished jobs.
+            completed: Include finished jobs. A failed service is listed in any case.
             name: Only jobs with this `NAME` or `USER/NAME`, in which `*` stands for any text.
             label: Only jobs with all these labels, each given as `KEY` or `KEY=VALUE`.
             state: Only jobs in this state. The state of a finished job implies `completed`.
