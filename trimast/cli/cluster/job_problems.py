@@ -95,7 +95,7 @@ def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     for service in short[:NAMED_MAX]:
         yield Problem(
             f"service {service.name}: {service}",
-            f"trimast explain job {service.name}; if it is no longer needed, cancel it, and forget it",
+            f"trimast explain job {service.name}; if it is not needed, cancel it, and forget it",
         )
     yield from mention_more(short, "services lack instances")
     if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:
