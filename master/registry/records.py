@@ -178,7 +178,7 @@ class AgentRecord(Value):
         is_stranded: Whether its data is missed, although it has a successor.
         restriction: The work for which it is kept, or None if it takes any.
         planned_drain: Its next drain. Until then, it takes the batch jobs that end in time.
-        predecessor_heard_ms: The cluster time of the last sign of its former incarnation, or 0.
+        last_absence: The cluster times at which its latest absence has begun and ended, or None.
     """
 
     agent_id: AgentId
@@ -205,7 +205,7 @@ class AgentRecord(Value):
     is_stranded: bool = False
     restriction: Restriction | None = None
     planned_drain: PlannedDrain | None = None
-    predecessor_heard_ms: int = 0
+    last_absence: tuple[int, int] | None = None
 
     @property
     def changed_clock_ms(self) -> ClusterMs:

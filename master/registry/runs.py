@@ -12,6 +12,8 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
+RECOVERY_MS: Final = 60_000
+"""A task that is found gone this soon after its agent's return has ended during the absence."""
 _STARTED: Final = {TaskState.RUNNING, TaskState.KILLING, TaskState.FINISHED}
 _REFUSED: Final = {TaskState.DROPPED, TaskState.ERROR}
 
@@ -42,24 +44,24 @@ def measure_run(
 def _find_end_ms(
     task: TaskRecord, agent: AgentRecord | None, clock: ClockReading, last: StatusUpdate | None
 ) -> int:
-    if agent is not None and task.fence <= agent.incarnation_index and not _has_exited(last):
-        return agent.predecessor_heard_ms or clock.clock_ms
-    if last is not None and last.sequence:
+    if last is not None and last.sequence and not _has_vanished(task, last):
         reported_ms = last.timestamp_ms - clock.skew_ms
         # Any other time is from a wrong clock.
         if task.launched_clock_ms <= reported_ms <= clock.clock_ms:
             return reported_ms
-    return find_last_heard_ms(agent, clock)
+    if agent is not None and agent.absence is not None:
+        return min(agent.absence.since_ms, clock.clock_ms)
+    if last is not None and _has_vanished(task, last) and agent and agent.last_absence:
+        left_ms, returned_ms = agent.last_absence
+        if task.launched_clock_ms < returned_ms and clock.clock_ms < returned_ms + RECOVERY_MS:
+            return left_ms
+    return clock.clock_ms
 
 
-def find_last_heard_ms(agent: AgentRecord | None, clock: ClockReading) -> int:
-    if agent is None or agent.absence is None:
-        return clock.clock_ms
-    return min(agent.absence.since_ms, clock.clock_ms)
-
-
-def _has_exited(last: StatusUpdate | None) -> bool:
-    return last is not None and (last.exit_code is not None or last.signal is not None)
+def _has_vanished(task: TaskRecord, last: StatusUpdate) -> bool:
+    """Return whether nobody has seen the end of a task. An executor reports no exit status."""
+    has_exited = last.exit_code is not None or last.signal is not None
+    return not (has_exited or last.state is TaskState.FINISHED or task.info.executor)
 
 
 def _has_started(task: TaskRecord, last: StatusUpdate | None) -> bool:

@@ -10,11 +10,11 @@ from datetime import UTC, datetime
 import pytest
 from playwright.sync_api import expect
 
-from trimast.process.clock import wall_ms
-from trimast.model.units import DAY_MS
 from tests.harness.programs.browser import a_page, needs_browser
 from trimast.jobs.connections import connect
 from trimast.local.failover import leader_of
+from trimast.model.units import DAY_MS
+from trimast.process.clock import wall_ms
 
 pytestmark = [needs_browser, pytest.mark.long]
 expect.set_options(timeout=30_000)

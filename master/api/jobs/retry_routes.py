@@ -209,11 +209,7 @@ def _build_command(
 
 def _describe(call: Call, job: JobRevision, *, is_changed: bool) -> RetryResult:
     warnings = warnings_about(call.leader.state, job.name) if is_changed else []
-    name = show_name(call.registry, job.name)
-    record = call.registry.jobs.records.get(job.name)
-    if record is not None and record.held:
-        warnings.append(f"it is held ({record.held}); to start it: trimast job release {name}")
-    return RetryResult(name, is_changed, job.version, warnings)
+    return RetryResult(show_name(call.registry, job.name), is_changed, job.version, warnings)
 
 
 def _find_listed(call: Call, name: str) -> JobRecord:

@@ -16,7 +16,6 @@ from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Absence, AgentCopy, AgentRecord, AgentState, Drain
 from trimast.master.registry.results.holders import count_results_only_on
-from trimast.master.registry.runs import find_last_heard_ms
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import IdentityRecord
 from trimast.model.addresses import address_in
@@ -99,10 +98,10 @@ class AdmitAgent(Command):
                 is_successor=known.is_successor,
             )
             # Its outage lasts until the end of its handshake, which may never come.
-            agent = replace(agent, absence=known.absence)
+            agent = replace(agent, absence=known.absence, last_absence=known.last_absence)
         else:
             agent = replace(agent, joined_ms=commit.clock_ms)
-        agent = self._with_incarnation(state, agent, known, commit.index)
+        agent = self._with_incarnation(agent, known, commit.index)
         agent = _with_machine_name(state, agent)
         if state.removed_agents.pop(self.agent_id, None) is not None:
             # Jobs may still list results on it, and its former incarnation is not known.
@@ -115,7 +114,7 @@ class AdmitAgent(Command):
         return APPLIED
 
     def _with_incarnation(
-        self, state: RegistryState, agent: AgentRecord, known: AgentRecord | None, index: int
+        self, agent: AgentRecord, known: AgentRecord | None, index: int
     ) -> AgentRecord:
         agent = replace(agent, incarnation=self.incarnation, has_announced_stop=self.is_stopping)
         if known is None:
@@ -123,13 +122,8 @@ class AdmitAgent(Command):
         agent = replace(agent, copy=known.copy, machine_name=known.machine_name)
         if known.is_continued_by(self.incarnation, self.info):
             return replace(
-                agent,
-                incarnation_index=known.incarnation_index,
-                is_audit_due=known.is_audit_due,
-                predecessor_heard_ms=known.predecessor_heard_ms,
+                agent, incarnation_index=known.incarnation_index, is_audit_due=known.is_audit_due
             )
-        if state.follows(Rule.MEASURE_RUNS):
-            agent = replace(agent, predecessor_heard_ms=find_last_heard_ms(known, state.clock))
         return replace(agent, incarnation_index=index, is_audit_due=True)
 
     def __str__(self) -> str:
@@ -218,6 +212,8 @@ class RecordAbsences(Command):
         for agent_id, absence in self.absences:
             agent = state.agents.get(agent_id)
             if agent is not None:
+                if agent.absence and absence is None and state.follows(Rule.MEASURE_RUNS):
+                    agent = replace(agent, last_absence=(agent.absence.since_ms, state.clock_ms))
                 state.agents[agent_id] = replace(agent, absence=absence)
         return APPLIED
 

@@ -54,6 +54,7 @@ from trimast.master.views.rows import disk_use_of
 from trimast.model.disk_use import advise_on_results, find_hoarder
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.results import describe_full_disk
 from trimast.model.jobs.rules import describe_scope, validate_job_rules
 from trimast.model.resources import milli_text
@@ -227,10 +228,12 @@ def _explain_full_disks(state: LeaderState, survey: AgentSurvey) -> Iterator[str
 
 
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:
-    """Explain why the job can never start an instance, or return [] if it can."""
+    """Explain why the job cannot start an instance by itself, or return [] if it can."""
     job = state.registry.jobs.records.get(name)
     if job is None or job.ended_at_ms is not None or not job.info.count:
         return []
+    if job.held:
+        return [f"it is held ({job.held}); to start it: trimast job release {name_of(name)}"]
     match find_lasting_obstacle(Snapshot(state, job.info)):
         case Obstacle.QUOTA_TOO_SMALL | Obstacle.RULE:
             return _explain_quotas(state, job.info)

@@ -98,12 +98,13 @@ def test_a_late_report_costs_nothing(cluster):
     assert charged_s(cluster) == {"ann": 2}
 
 
-def test_the_time_before_a_reboot_is_not_charged(cluster):
+@pytest.mark.parametrize("boot_id", ["boot-1", "boot-2"])
+def test_a_task_that_has_died_with_its_agent_is_not_charged_until_the_return(cluster, boot_id):
     submit(cluster, lost_after="never", at_most_once=True)
     cluster.wait(20_000)
     kill(cluster, "a1")
     cluster.wait(200_000)
-    cluster.connect("a1", replace(MACHINE, boot_id="boot-2"))
+    cluster.connect("a1", replace(MACHINE, boot_id=boot_id))
     cluster.wait(5_000)
     assert cluster.state() == "failed"
     assert charged_s(cluster) == {"ann": pytest.approx(20, abs=DETECTION_S)}

@@ -40,7 +40,7 @@ function attemptOf({ route, responses }) {
   const instance = responses.instance?.data;
   const records = responses.attempts?.data?.items ?? [];
   const any_id = instance?.task_id || records[0]?.task_id;
-  const task_id = which === "latest" ? instance?.task_id : any_id ? any_id.replace(/\d+$/, which) : route.id;
+  const task_id = which === "latest" ? instance?.task_id || records.at(-1)?.task_id : any_id ? any_id.replace(/\d+$/, which) : route.id;
   const record = records.find((each) => each.task_id === task_id);
   const running = !record && instance?.agent_id && !instance.ended_at_ms && instance.task_id === task_id ? instance : null;
   return { name, number, task_id, record, running, agent_id: (record ?? running)?.agent_id };

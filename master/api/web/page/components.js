@@ -5,7 +5,7 @@ import { amount } from "./format.js";
 import { hashOf } from "./state.js";
 
 const GOOD = new Set(["running", "active", "leading", "following", "subscribed", "done", "finished", "activated", "kept", "healthy", "current"]);
-const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "degraded", "unreachable", "stalled", "disconnected", "unresponsive", "no connection", "no leader"]);
+const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "unreachable", "stalled", "disconnected", "unresponsive", "no connection", "no leader"]);
 const ENDED = new Set(["done", "finished"]);
 const STOPPED = new Set(["cancelled", "removed", "stopped", "replaced"]);
 

@@ -8,7 +8,7 @@ import { autopilot, failureTolerance, leaderId, voters } from "./state.js";
 export function quorum(state) {
   const is_connected = Object.values(state.masters).some((master) => master.connected);
   const is_known = is_connected && voters(state).length > 0;
-  return panel("Quorum", { wide: true, aside: autopilot(state) && `Autopilot: ${autopilot(state).detail}` }, facts([
+  return panel("Quorum", { wide: true, aside: leaderId(state) && autopilot(state) && `Autopilot: ${autopilot(state).detail}` }, facts([
     ["leader", is_connected ? describeLeader(state) : "unknown"],
     ["failure tolerance", is_known ? describeTolerance(state) : "unknown"],
     ["spares", describeSpares(state)],
