@@ -17,7 +17,8 @@ _FUNCTIONS: Final = {
 }
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
-        auth/guard checkpoints/segments checkpoints/storage
+        auth/guard checkpoints/segments checkpoints/storage auth/backups:_open_draft
+        checkpoints/snapshot:pack checkpoints/snapshot:_stage launcher/leases:_signal_container
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
@@ -45,7 +46,7 @@ REVIEWED: Final = {
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
         runtime/preparation:_grant_access sandbox/contents:write_note sandbox/contents:read_note
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
-        sandbox/sandboxes:owner_of sandbox/volumes:_hand_over
+        sandbox/sandboxes:owner_of sandbox/volumes:_hand_over checkpoints/listing:open
     """,
     "It does so only in an agent that has the rights of its tasks.": """
         environments/caches:_move_to_trash
@@ -62,14 +63,14 @@ REVIEWED: Final = {
     """,
     "It works relative to a descriptor, and follows no link.": """
         sandbox/fetcher/sandbox_tree:_create_file sandbox/fetcher/sandbox_tree:symlink
-        results/copy_writer:_write_file
+        results/copy_writer:_write_file checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,
     "It runs as the user of the task.": """
         launcher/relay environments/compile_bytecode environments/install_conda
     """,
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform
-        checkpoints/downloads:_read_holder checkpoints/downloads:_finish_restore
+        checkpoints/downloads:_request checkpoints/downloads:_finish_restore
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
         environments/activation:read_variables
     """,

@@ -13,10 +13,11 @@ from tests.harness.conditions import eventually
 pytestmark = pytest.mark.timeout(600)
 SUBMIT = """
 import trimast.jobs as jobs
-jobs.submit("echo {}", name="array", count=6, cpus=0.1, strategy="spread").wait()
-jobs.map(abs, range(6), name="calls", chunk=1, cpus=0.1, strategy="spread")
+labels = {"trimast.only_logs": "true"}  # So there is no second holder.
+jobs.submit("echo {}", name="array", count=6, cpus=0.1, strategy="spread", labels=labels).wait()
+jobs.map(abs, range(6), name="calls", chunk=1, cpus=0.1, strategy="spread", labels=labels)
 script = "echo attempt $TRIMAST_ATTEMPT | tee a; test $TRIMAST_ATTEMPT != 0"
-jobs.submit(script, name="retried", retries=1).wait()
+jobs.submit(script, name="retried", retries=1, labels=labels).wait()
 """
 READ = """
 from trimast.jobs import Job, ResultsMissing, results

@@ -138,7 +138,9 @@ def test_each_user_has_their_own_names(cluster: JoinedCluster, tmp_path: Path) -
     [agent] = json.loads(cluster.run("agents", "--json"))
     with cluster.proxy() as url, urlopen(f"{url}/v1/agents/{agent['id']}", timeout=60) as response:
         results = json.load(response)["results"]
-    assert {f"{OWNER}/fit", f"{MEMBER}/fit"} <= results.keys()
+    assert {f"{OWNER}/fit", f"{MEMBER}/fit"} & results.keys() == {
+        f"{OWNER}/fit"
+    }  # It is unfetched.
 
     hint = f"did you mean {OWNER}/fit or {MEMBER}/fit?"
     assert hint in cluster.run("job", "forget", "fit", code=1)

@@ -16,7 +16,7 @@ def validate_restart(call: Call, job: JobRecord, name: str) -> str | None:
     if job.held:
         return f"it is held, so nothing would start again; first run: trimast job release {name}"
     # The restart of a service also dismisses a failed update.
-    may_be_idle = job.info.policy.is_service and job.info.count > 0
+    may_be_idle = job.info.policy.is_service and bool(job.info.count or job.update_error)
     if not may_be_idle and not call.registry.jobs.number_running(job.info.name):
         return f"no instance is running; see: trimast explain {name}"
     return None

@@ -1,6 +1,6 @@
 """Compares the speed of a job that saves regularly, between this build and another.
 
-python -m tests.bench.checkpoints.copies CHECKOUT [--mb 500] [--minutes 3] [--rounds 3]
+python -m tests.bench.checkpoints.copies BUILD [--mb 500] [--minutes 3] [--rounds 3]
 
 The job computes on one core, and replaces its checkpoint once a minute. Its speed is the number of
 steps that it completes. Both agents share this machine, so it also bears the receiver's work.
@@ -13,6 +13,7 @@ import time
 from typing import Final
 
 from tests.bench.build_cluster import cluster_of
+from tests.bench.other_build import AGAINST, checkouts
 from trimast.process.modules import IMPORT_ROOT
 
 _SCRIPT: Final = """
@@ -42,14 +43,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("checkout", help="the directory of the other build")
+    parser.add_argument("build", help=AGAINST)
     parser.add_argument("--mb", type=int, default=500)
     parser.add_argument("--minutes", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     ratios: list[float] = []
     for _ in range(options.rounds):
-        other = count_steps(options.checkout, options.mb * 10**6, options.minutes)
+        with checkouts(options.build) as [_own, checkout]:
+            other = count_steps(checkout, options.mb * 10**6, options.minutes)
         own = count_steps(IMPORT_ROOT, options.mb * 10**6, options.minutes)
         ratios.append(own / other)
         print(f"this build {own:,} steps  the other {other:,} steps", flush=True)
