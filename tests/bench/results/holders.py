@@ -57,7 +57,7 @@ def compare(other: str | None, count: int, rounds: int) -> None:
 
 def can_read() -> bool:
     try:
-        return Job("oldest").outputs() == {0: b"0\n"}
+        return Job("oldest").outputs() == {0: b"old\n"}
     except ResultsMissing:
         return False
 
@@ -66,7 +66,7 @@ def pile_up(sizes: list[int]) -> None:
     with cluster_of(agents=2) as cluster:
         joined = cluster.joined
         measured, other = cluster.agents
-        job_s(["echo", "{}"], 1, name="oldest")
+        job_s(["echo", "old"], 1, name="oldest")
         total = 0
         for size in sizes:
             while total < size:
