@@ -40,6 +40,7 @@ from trimast.master.api.results.result_routes import ResultRoutes
 from trimast.master.api.results.sandbox_routes import SandboxRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.services.discovery_routes import ServiceRoutes
+from trimast.master.api.web.action_routes import ActionRoutes
 from trimast.master.api.web.routes import WebUi, is_from_web_ui
 from trimast.master.api.web.watch import WatchApi
 from trimast.master.api.web.watch_hub import WatchHub
@@ -461,6 +462,7 @@ def _mount_api(
         ),
         DrillRoutes(config.cluster, drills, replica.policy.read, config.local_dir),
         AgentRoutes(),
+        ActionRoutes(),
         FrameworkRoutes(),
         *build_job_routes(changes, content_quorum.hold, replica.policy.read),
         ReportRoutes(registry_log.history),

@@ -68,7 +68,7 @@ MAY_IMPORT = {
         "trimast.model.jobs.start_error",
         "trimast.model.value",
     },
-    "master": _SHARED | {"trimast.master", "trimast.replication"},
+    "master": _SHARED | {"trimast.master", "trimast.monitoring", "trimast.replication"},
     "master/registry": _MODEL | {"trimast.master.registry"},
     "master/leader": _MODEL | {"trimast.master.registry", "trimast.master.leader"},
     "master/views": _MODEL
@@ -87,6 +87,7 @@ MAY_IMPORT = {
     "trimast/process": _MODEL | {"trimast.process"},
     "trimast/auth": _MODEL | {"trimast.process", "trimast.auth"},
     "trimast/framework": _SHARED | {"trimast.framework"},
+    "trimast/monitoring": _MODEL | {"trimast.auth", "trimast.monitoring"},
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
     "trimast/snakemake": {"trimast.jobs", "trimast.slurm", "trimast.snakemake"},

@@ -12,7 +12,7 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-RECOVERY_MS: Final = 60_000
+RETURN_WINDOW_MS: Final = 60_000
 """A task that is found gone this soon after its agent's return has ended during the absence."""
 _STARTED: Final = {TaskState.RUNNING, TaskState.KILLING, TaskState.FINISHED}
 _REFUSED: Final = {TaskState.DROPPED, TaskState.ERROR}
@@ -53,7 +53,8 @@ def _find_end_ms(
         return min(agent.absence.since_ms, clock.clock_ms)
     if last is not None and _has_vanished(task, last) and agent and agent.last_absence:
         left_ms, returned_ms = agent.last_absence
-        if task.launched_clock_ms < returned_ms and clock.clock_ms < returned_ms + RECOVERY_MS:
+        is_just_back = clock.clock_ms < returned_ms + RETURN_WINDOW_MS
+        if task.launched_clock_ms < returned_ms and is_just_back:
             return left_ms
     return clock.clock_ms
 

@@ -101,6 +101,7 @@ type Sandbox = "/v1/agents/{agent_id}/tasks/{framework_id}/{task_id}";
 
 /** The body of each response, by the name of its request. */
 interface Bodies {
+  actions: Api.Action[];
   agent: Api.Get["/v1/agents/{agent_id}"];
   agents: Api.Get["/v1/agents"];
   attempts: Api.Get["/v1/jobs/{name}/attempts"];
@@ -121,8 +122,8 @@ interface Bodies {
   jobs: Api.Get["/v1/jobs"];
   launches: Api.Get[`${Sandbox}/launches`];
   logs: Api.Get["/v1/jobs/{name}/logs"];
-  membership: Api.Get["/v1/masters"];
   permissions: Api.Get["/v1/permissions"];
+  verdict: Api.Verdict;
   queue: Api.Get["/v1/jobs"];
   report: Api.Get["/v1/jobs/{name}/report"];
   [fromStart: `results ${number}`]: Api.Get["/v1/jobs/{name}/results"];

@@ -1,1 +1,1 @@
-"""The alert rules for Prometheus, which `trimast prometheus` and the Helm chart install."""
+"""The verdicts on a cluster: the diagnosis of `status` and the web UI, and the alert rules."""

@@ -162,7 +162,7 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        agent = _find(call, agent_id)
+        agent = find_agent(call, agent_id)
         registry = call.registry
         results = count_needed_only_on(registry, agent.agent_id)
         checkpoints = count_only_on(registry, agent.agent_id)
@@ -182,7 +182,7 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        agent = _find(call, agent_id)
+        agent = find_agent(call, agent_id)
         if agent.drain is not None and not agent.is_reachable:
             remedy = f"to undo that: trimast agent activate {agent.agent_id}"
             raise ApiError(409, f"{agent.agent_id} is already drained, and offline; {remedy}")
@@ -201,7 +201,7 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        agent = _find(call, agent_id)
+        agent = find_agent(call, agent_id)
         if error := validate_activation(call.leader.state, agent):
             raise ApiError(409, error)
         await call.commit(DrainAgent(agent.agent_id, None))
@@ -215,7 +215,7 @@ class AgentRoutes:
         """
         if body.roles is None and body.needs_gpus is None:
             raise ApiError(400, "nothing to change: give roles or needs_gpus")
-        agent = _find(call, agent_id)
+        agent = find_agent(call, agent_id)
         await call.commit(RestrictAgent(agent.agent_id, body.roles, body.needs_gpus))
 
     async def _replay_removal(self, call: Call, _outcome: object) -> RemovedAgent:
@@ -271,7 +271,7 @@ class AgentRoutes:
             agent_id: The id of the agent.
         """
         if not (body.resources or body.attributes):
-            known = _find(call, agent_id).claimed_info.traits
+            known = find_agent(call, agent_id).claimed_info.traits
         else:
             known = _find_trusted(call, agent_id)
         resources = known.resources
@@ -288,7 +288,7 @@ class AgentRoutes:
         return Trust(str(trusted.resources), format_attributes(trusted.attributes))
 
 
-def _find(call: Call, agent_id: str) -> AgentRecord:
+def find_agent(call: Call, agent_id: str) -> AgentRecord:
     found = call.registry.agents.get(AgentId(agent_id))
     if found is None:
         raise ApiError(404, f"no agent {agent_id!r} is registered; see: trimast agents")

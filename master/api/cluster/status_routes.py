@@ -5,6 +5,7 @@ Every master responds from its own state, so these routes work without a leader.
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import Final, Literal
 
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import describe_failed_start, redact_summary
 from trimast.master.api.cluster.drill_routes import is_owner
+from trimast.master.api.cluster.peer_reports import collect_reports
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.jobs.names import show_name
 from trimast.master.api.router import Call, route
@@ -63,7 +65,10 @@ from trimast.model.status import (
     count_omitted,
 )
 from trimast.model.token_limits import TOKEN_ID_CHARS
+from trimast.monitoring.diagnosis import diagnose
+from trimast.monitoring.problem import Problem
 from trimast.net.client.master_locator import MASTER_STATUS_PATH
+from trimast.net.server.http_guard import identity_headers
 from trimast.process.build import build_version
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.event_loop import Slice, rest
@@ -97,6 +102,22 @@ class CallerPermissions(Struct, frozen=True):
     all: list[Verb]
     own: list[Verb]
     may_kill_leader: bool
+
+
+class Verdict(Struct, frozen=True):
+    """What `trimast status` concludes.
+
+    Attributes:
+        quorum: Whether a master leads, and a majority can write.
+        failure_tolerance: How many more masters may fail without losing quorum.
+        voters: The number of members of the quorum.
+        problems: Each problem with its remedy. The cluster is healthy if there is none.
+    """
+
+    quorum: bool
+    failure_tolerance: int
+    voters: int
+    problems: list[Problem]
 
 
 class Findings(Struct, frozen=True):
@@ -257,6 +278,29 @@ class StatusRoutes:
             ],
             stale_templates=find_stale_templates(registry.access, self._health.list_hosts()),
             unsent_order=self._findings.unsent_orders.describe_last(registry.epoch),
+        )
+
+    @route("GET", "/v1/status/verdict", Verb.VIEW, is_local=True)
+    async def show_verdict(self, call: Call) -> Verdict:
+        """Judge the cluster as `trimast status` does, from fresh reports of all masters.
+
+        A follower forwards the request. A master that knows no leader responds itself.
+        """
+        summary = None
+        with suppress(ApiError):  # The registry is outdated, which the diagnosis explains.
+            summary = await self.show_cluster_summary(call)
+        own = await self.show_master_status(call)
+        headers = identity_headers(call.request)
+        reports = await collect_reports(own, self._leader_check.directory, headers)
+        # A leader whose followers hang has stepped down while it waited for them.
+        reports[own.id] = await self.show_master_status(call)
+        is_local = self._config.local_dir is not None
+        diagnosis = diagnose(reports, summary, wall_ms(), is_local=is_local, observer=own.id)
+        return Verdict(
+            quorum=diagnosis.can_commit,
+            failure_tolerance=diagnosis.failure_tolerance,
+            voters=len(diagnosis.masters),
+            problems=diagnosis.problems,
         )
 
     def _find_last_decision(self) -> AutopilotDecision | None:

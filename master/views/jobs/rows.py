@@ -320,9 +320,10 @@ def describe_state(
     Args:
         with_messages: Whether to include the messages of tasks, which may quote their input.
     """
-    reasons = [
-        job.cancelled or job.held or _describe_progress(registry, job, with_messages=with_messages)
-    ]
+    reason = job.cancelled or job.held
+    if job.cancelled and job.ended_at_ms is None:
+        reason = f"being cancelled ({job.cancelled})"
+    reasons = [reason or _describe_progress(registry, job, with_messages=with_messages)]
     if mixed_inputs:
         is_service = job.info.policy.is_service
         reasons.append(describe_mixed_inputs(job.info.name, mixed_inputs, is_service=is_service))

@@ -219,7 +219,11 @@ def activate(agent: str, target: Target) -> None:
     with open_api(target) as api:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/activate")
-    click.echo(f"{agent_id} accepts tasks", err=True)
+        details: AgentDetails = api.get(_path(agent_id))
+    if (state := details["agent"]["state"]) == "active":
+        click.echo(f"{agent_id} accepts tasks", err=True)
+    else:
+        click.echo(f"{agent_id} is not drained, but accepts no tasks: it is {state}", err=True)
 
 
 @click.command("set")

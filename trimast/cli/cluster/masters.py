@@ -8,13 +8,13 @@ import msgspec
 
 from trimast.auth.certificate_errors import UNTRUSTED_REMEDY
 from trimast.auth.identity_directory import masters_in
-from trimast.cli.cluster.diagnosis import judge_masters
 from trimast.cli.cluster.reports import MasterReports, collect_reports
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.impairment import Impairment
 from trimast.model.status import MasterStatus
+from trimast.monitoring.diagnosis import judge_masters
 from trimast.net.client import responses
 from trimast.net.client.responses import MemberHealth
 

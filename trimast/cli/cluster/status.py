@@ -10,9 +10,6 @@ from msgspec.structs import replace
 
 from trimast.auth.certificate_errors import LOGIN_REMEDY
 from trimast.auth.expiry import EXPIRING
-from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
-from trimast.cli.cluster.job_problems import list_service_notes
-from trimast.cli.cluster.problem import NAMED_MAX
 from trimast.cli.cluster.reports import collect_reports, fetch
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
@@ -30,6 +27,9 @@ from trimast.model.status import (
 )
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_duration
+from trimast.monitoring.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
+from trimast.monitoring.job_problems import list_service_notes
+from trimast.monitoring.problem import NAMED_MAX
 from trimast.net.errors import ClusterError
 from trimast.process.clock import wall_ms
 

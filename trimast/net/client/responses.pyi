@@ -16,6 +16,15 @@ class Access(TypedDict):
     group_grants: dict[str, GroupPermissions]
     groups: dict[str, list[str]]
 
+# trimast.master.api.web.action_routes.Action
+class Action(TypedDict):
+    verb: str
+    title: str
+    effect: str
+    is_disruptive: bool
+    arguments: str
+    body: dict[str, int]
+
 # trimast.master.api.services.discovery_routes.Address
 class Address(TypedDict):
     address: str
@@ -938,6 +947,11 @@ class Possession(TypedDict):
     kind: str
     name: str
 
+# trimast.monitoring.problem.Problem
+class Problem(TypedDict):
+    problem: str
+    remedy: str
+
 # trimast.master.api.access.sign_on_routes.ProviderSettings
 class ProviderSettings(TypedDict):
     issuer: str
@@ -1200,6 +1214,13 @@ class UserDiskUse(TypedDict):
     used_inodes: int
     is_over_share: bool
     unfetched_bytes: NotRequired[int]
+
+# trimast.master.api.cluster.status_routes.Verdict
+class Verdict(TypedDict):
+    quorum: bool
+    failure_tolerance: int
+    voters: int
+    problems: list[Problem]
 
 # trimast.master.api.services.version_routes.VersionRow
 class VersionRow(TypedDict):

@@ -1,7 +1,8 @@
 // The list of agents, and one agent: its resources, what is reserved on it, and its tasks.
 
+import { api } from "./api-path.js";
 import { h } from "./dom.js";
-import { agentOperations, buttons } from "./operations.js";
+import { buttons, offered } from "./operations.js";
 import { badge, can, errorMessage, facts, filters, link, loaded, pages, panel, placeholder, selectField, table, usage } from "./components.js";
 import { ago, amount, amountsIn, count, number, RESOURCES, short } from "./format.js";
 import { taskTable } from "./tasks.js";
@@ -78,7 +79,7 @@ export function agent(state, actions) {
         ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus], ...rules(found),
         ["problem", found.problem || found.stall], ["remedy", found.remedy], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
-      buttons(state, can(state, "operate") ? agentOperations(found) : [], actions)),
+      buttons(state, can(state, "operate") ? offered(state, "agent", api`/v1/agents/${found.id}`) : [], actions)),
     Boolean(found.usage) && panel("Used on its machine", { wide: true, aside: `CPU wait: ${cpuWait(found)}` }, bars(measured(found))),
     Boolean(found.disk_users?.length) && diskUsers(data),
     reservations(data),

@@ -10,7 +10,7 @@ import { timeline } from "./timeline.js";
 import { buttons, inCluster, killLeader, TRANSFER } from "./operations.js";
 import { badge, can, command, link, loaded, panel, usage } from "./components.js";
 import { count, number, RESOURCES } from "./format.js";
-import { isRunning, leader, failureTolerance } from "./state.js";
+import { isRunning, leader, verdict } from "./state.js";
 
 /** @type {Record<string, string>} */
 const IMPAIRMENTS = {
@@ -69,11 +69,11 @@ function masters(state, actions) {
   const all = Object.values(state.masters).sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
   const leading = leader(state);
   const newest = Math.max(0, ...all.map((each) => each.commit_index ?? 0));
-  const tolerance = failureTolerance(state);
+  const judged = verdict(state);
   return panel("Masters", { wide: true },
     h("div", { class: "cards" }, all.map((each) => card(each, newest, stateOf(state, each, leading), each.id === state.stream))),
     state.localDir && all.some((each) => !each.connected) && h("p", { class: "sum" }, "Start stopped masters again: ", command(inCluster(state, "trimast revive"))),
-    tolerance >= 0 && leading && all.length > 1 && can(state, "operate") && buttons(state, [TRANSFER, mayKillLeader(state) && killLeader(leading, tolerance)], actions));
+    judged?.quorum && leading && all.length > 1 && can(state, "operate") && buttons(state, [TRANSFER, mayKillLeader(state) && killLeader(leading, judged.failure_tolerance)], actions));
 }
 
 /** @param {State} state @param {Master} master @param {Master} leading */

@@ -2,6 +2,8 @@
 
 import { resultRequests } from "./job-results.js";
 import { logRequests } from "./logs.js";
+import { actionsRequest } from "./operations.js";
+import { serviceChoices } from "./service.js";
 import { timelineQuery } from "./timeline.js";
 
 const INTERVAL_MS = 2000;
@@ -63,6 +65,7 @@ export function jobRequests(state) {
   return {
     job,
     definition: { path: `${path}/definition`, interval_ms: Infinity, needs_leader: true, version: [row.index, row.version, row.count, row.modify_index] },
+    actions: actionsRequest(path, [row], serviceChoices(state, row)),
     versions: row.is_service && { path: `${path}/versions`, needs_leader: true, ...pace(INTERVAL_MS) },
     explanation: isExplained(row, query) && { path: `${path}/explanation`, interval_ms: SLOW_INTERVAL_MS, needs_leader: true },
     report: !row.is_cron && { path: `${path}/report`, prefers_leader: true, ...pace(INTERVAL_MS) },

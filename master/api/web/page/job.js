@@ -1,5 +1,6 @@
 // The page of a job: its summary, and the tabs below it.
 
+import { api } from "./api-path.js";
 import { duration } from "./chart.js";
 import { bar, errorMessage, facts, link, loaded, panel, placeholder, quoted } from "./components.js";
 import { ago, clock, count, number } from "./format.js";
@@ -11,9 +12,9 @@ import { durations, failures, sizing } from "./job-report.js";
 import { failedCallsSource, isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
 import { results } from "./job-results.js";
 import { logViewer } from "./logs.js";
-import { buttons, jobOperations } from "./operations.js";
+import { buttons, offered } from "./operations.js";
 import { provenancePanel } from "./provenance.js";
-import { replicas, rollout, serviceFigures, serviceInputs, serviceOperations, versions } from "./service.js";
+import { replicas, rollout, serviceFigures, serviceInputs, versions } from "./service.js";
 import { hashOf } from "./state.js";
 import { timeline } from "./timeline.js";
 
@@ -55,7 +56,7 @@ function summary(state, actions, details) {
     lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), needs ? `each needs ${needs}` : lines[0]].map((line) => h("li", {}, line.trim()))),
     row.results && h("p", { class: "sum" }, "Results are in ", h("code", {}, row.results)),
     may_control && serviceInputs(state, actions, row),
-    buttons(state, may_control ? [...serviceOperations(state, row), ...jobOperations(row)] : [], actions)));
+    buttons(state, may_control ? offered(state, "job", api`/v1/jobs/${row.name}`) : [], actions)));
 }
 
 /** Returns `[name, value, note, tone]` for each figure. A job with calls counts those.

@@ -1,19 +1,21 @@
 // The quorum at a glance, at the top of the first page.
 
 import { badge, facts, panel } from "./components.js";
+import { h } from "./dom.js";
 import { ago, number } from "./format.js";
-import { autopilot, failureTolerance, leaderId, voters } from "./state.js";
+import { autopilot, leaderId, verdict } from "./state.js";
 
 /** @param {State} state */
 export function quorum(state) {
   const is_connected = Object.values(state.masters).some((master) => master.connected);
-  const is_known = is_connected && voters(state).length > 0;
+  const judged = verdict(state);
   return panel("Quorum", { wide: true, aside: leaderId(state) && autopilot(state) && `Autopilot: ${autopilot(state).detail}` }, facts([
     ["leader", is_connected ? describeLeader(state) : "unknown"],
-    ["failure tolerance", is_known ? describeTolerance(state) : "unknown"],
+    ["failure tolerance", judged ? describeTolerance(judged) : "unknown"],
     ["spares", describeSpares(state)],
     ["last failover", describeFailover(state)],
-  ]));
+  ]), judged?.problems.length > 0 && h("ul", { class: "problems", "aria-label": "problems" },
+    judged.problems.map(({ problem, remedy }) => h("li", { key: problem }, h("strong", {}, problem), h("div", { class: "quiet" }, `Fix: ${remedy}`)))));
 }
 
 /** @param {State} state */
@@ -22,12 +24,11 @@ function describeLeader(state) {
   return id ? badge("leading", id) : badge("no leader", "none");
 }
 
-/** @param {State} state */
-function describeTolerance(state) {
-  const tolerance = failureTolerance(state);
-  if (tolerance < 0) return badge("lost", "no quorum");
+/** @param {Api.Verdict} judged */
+function describeTolerance({ quorum: has_quorum, failure_tolerance: tolerance, voters }) {
+  if (!has_quorum) return badge("lost", "no quorum");
   if (tolerance === 0) return badge("waiting", "one more failure loses quorum");
-  return badge("active", `${tolerance} of ${voters(state).length} voters may fail`);
+  return badge("active", `${tolerance} of ${voters} voters may fail`);
 }
 
 /** @param {State} state */

@@ -6,6 +6,7 @@ import { attemptRequests } from "./attempt.js";
 import { eventRequests } from "./events.js";
 import { callPolling, queueRequests } from "./job-list.js";
 import { jobRequests } from "./job-requests.js";
+import { actionsRequest } from "./operations.js";
 import { taskRequests } from "./task.js";
 import { timelineQuery } from "./timeline.js";
 
@@ -28,7 +29,7 @@ export function requests(state) {
     case "cluster":
       return {
         autopilot: { path: "/v1/autopilot", ...LIVE },
-        membership: { path: "/v1/masters", ...LIVE },
+        verdict: { path: "/v1/status/verdict", ...LIVE, is_local: true, version: Object.values(state.masters).map((each) => [each.connected, each.state, each.peers]) },
         drills: { path: "/v1/drills", interval_ms: TIMELINE_INTERVAL_MS },
         timeline: { path: "/v1/timeline", query: timelineQuery(query), interval_ms: TIMELINE_INTERVAL_MS },
         ...queueRequests(state), ...eventRequests(query, FIRST_PAGE_EVENTS), permissions,
@@ -43,13 +44,16 @@ export function requests(state) {
       return attemptRequests(state);
     case "agents":
       return { agents: { path: "/v1/agents", query: { limit: AGENTS_MAX, after }, ...LIVE } };
-    case "agent":
+    case "agent": {
+      const row = state.responses.agent?.data?.agent;
       return {
+        actions: row && actionsRequest(api`/v1/agents/${id}`, [row.state, row.tasks, row.is_drained, row.drain_at_ms]),
         agent: { path: api`/v1/agents/${id}`, ...LIVE },
         tasks: newest("/v1/tasks", { agent_id: id, completed: Boolean(query.finished) }),
         isolation: { path: api`/v1/agents/${id}/isolation`, is_local: true, interval_ms: Infinity },
         permissions,
       };
+    }
     case "tasks":
       return { tasks: newest("/v1/tasks", { name: query.text?.trim() ?? "", state: query.state ?? "", framework_id: query.framework ?? "" }) };
     case "task":

@@ -1,8 +1,7 @@
 // The parts of a job's page that only services have: health, addresses, rolling updates and versions.
 
-import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
-import { badge, bar, link, loaded, pages, panel, quoted, table } from "./components.js";
+import { badge, bar, link, loaded, pages, panel, table } from "./components.js";
 import { ago, attemptAddress, count, number } from "./format.js";
 import { h } from "./dom.js";
 import { instanceLink } from "./job-instances.js";
@@ -95,22 +94,9 @@ export function serviceInputs(state, actions, row) {
       h("select", { value: String(choices.version), on: choose("version") }, choices.earlier.map((version) => h("option", { key: version }, version)))));
 }
 
-/** @param {State} state @param {Api.JobRow} row */
-export function serviceOperations(state, row) {
-  const choices = choicesOf(state, row);
-  if (!choices) return [];
-  const { version } = choices;
-  const size = /^\d+$/.test(choices.size) ? Number(choices.size) : row.count;
-  return [
-    size !== row.count && {
-      title: `Scale to ${size}`, danger: size < row.count, command: `trimast job scale ${quoted(row.name)} ${size}`,
-      effect: `The service changes from ${number(row.count)} to ${count(size, "instance")}.`,
-      request: { path: api`/v1/jobs/${row.name}/scale`, body: { count: size } },
-    },
-    version && {
-      title: `Roll back to version ${version}`, danger: true, command: `trimast job rollback ${quoted(row.name)} --to ${version}`,
-      effect: `Version ${version} is submitted again, and replaces the instances a few at a time.`,
-      request: { path: api`/v1/jobs/${row.name}/rollback`, body: { version } },
-    },
-  ];
+/** The scaling and the rollback that the user has chosen, as the query for the job's actions.
+ * @param {State} state @param {Api.JobRow} row */
+export function serviceChoices(state, row) {
+  const { size = "", version = "" } = choicesOf(state, row) ?? {};
+  return { count: /^\d+$/.test(size) ? size : "", version };
 }

@@ -111,28 +111,16 @@ export function isRunning(state, { id, connected }) {
   return connected || Object.values(state.masters).some((each) => each.connected && each.state === "following" && each.peers.includes(id));
 }
 
-/** The members of the quorum, without spares and masters that are joining. Empty until they are known.
- * @param {State} state */
-export function voters(state) {
-  return state.responses.membership?.data?.members ?? [];
-}
-
 /** The leader's judgment of all masters. It is undefined without a leader, and in a cluster without an autopilot.
  * @param {State} state */
 export function autopilot({ responses }) {
   return responses.autopilot?.error ? undefined : responses.autopilot?.data;
 }
 
-/** How many more voters may fail before the cluster stops accepting changes. It is negative without a leader.
+/** What `trimast status` would conclude. It is undefined if no master has responded to the last request for it.
  * @param {State} state */
-export function failureTolerance(state) {
-  if (!leaderId(state)) return -1;
-  const masters = voters(state).map(({ id }) => state.masters[id]);
-  // A member with a new disk does not vote until it has copied the log.
-  const healthy = masters.filter((master) => master && isRunning(state, master) && !master.impairment && master.votes !== false);
-  const estimate = healthy.length - (Math.floor(masters.length / 2) + 1);
-  // The page notices a failure sooner, but only the leader knows which voters lag.
-  return Math.min(estimate, autopilot(state)?.failure_tolerance ?? Infinity);
+export function verdict({ responses }) {
+  return responses.verdict?.error ? undefined : responses.verdict?.data;
 }
 
 /** Whether two routes show the same subject, so that the responses of one are valid for the other.

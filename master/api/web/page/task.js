@@ -6,7 +6,7 @@ import { ago, amount, amountsIn, clock, exactJobName, number, short, size } from
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { logRequests, logViewer } from "./logs.js";
-import { buttons, taskOperations } from "./operations.js";
+import { actionsRequest, buttons, offered } from "./operations.js";
 import { taskUsage } from "./usage.js";
 
 const TERMINAL_STATES = new Set(["finished", "failed", "killed", "lost", "gone", "dropped", "error", "gone_by_operator"]);
@@ -22,13 +22,20 @@ export function taskRequests(state) {
   /** @param {string} name @param {number} interval_ms @param {QueryValues} [filters] */
   const onAgent = (name, interval_ms, filters) => ({ path: `${source.sandbox}/${name}`, query: filters, is_local: true, interval_ms });
   const usage = source.is_live && onAgent("usage", USAGE_MS);
-  if (!mayRead(state)) return { task, usage };
+  const row = state.responses.task?.data?.task;
+  const actions = source.is_live && actionsRequest(pathOf(row), [row.state, row.paused]);
+  if (!mayRead(state)) return { task, usage, actions };
   const interval_ms = source.is_live ? LIVE_MS : Infinity;
   return {
-    task, usage, ...logRequests(state, source),
+    task, usage, actions, ...logRequests(state, source),
     directory: onAgent("directory", interval_ms, { fence: source.fence, path: query.directory ?? "" }),
     launches: onAgent("launches", interval_ms),
   };
+}
+
+/** @param {Api.TaskRow} row */
+function pathOf({ framework_id, id }) {
+  return api`/v1/tasks/${framework_id}/${id}`;
 }
 
 /** @param {State} state @param {Actions} actions */
@@ -46,7 +53,7 @@ export function task(state, actions) {
       data?.omitted_events > 0 && h("p", { class: "quiet" }, `These are only the latest ${data.events.length} of ${number(data.events.length + data.omitted_events)} events.`),
       data?.events.length > 0 && lifeline(data.events, state.now),
       row ? describe(data, state) : h("p", { class: "sum" }, "The masters have forgotten the details of this task."),
-      data?.may_control && buttons(state, taskOperations({ ...row, is_over: TERMINAL_STATES.has(row.state) }), actions),
+      data?.may_control && buttons(state, source?.is_live ? offered(state, "task", pathOf(row)) : [], actions),
       launches(state)),
     source?.is_live && taskUsage(state.samples),
     source && (mayRead(state) ? [

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from typing import Final
 
-from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
 from trimast.model.jobs.scarcity import CAUSES, Cause
 from trimast.model.status import ClusterSummary, FailingJob, FailureKind, advise_on_set_aside
 from trimast.model.strings import pluralize
 from trimast.model.units import format_duration
+from trimast.monitoring.problem import NAMED_MAX, Problem, mention_more
 
 JOB_WAIT_MAX_MS: Final = 3_600_000
 """This is also the limit of the alert in alerts.yml."""

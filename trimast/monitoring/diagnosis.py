@@ -7,8 +7,6 @@ from typing import Final
 
 from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
-from trimast.cli.cluster.job_problems import find_job_problems
-from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
 from trimast.model.autopilot import ABSENT, AutopilotStatus, MasterCondition, WaitReason
 from trimast.model.disk_use import advise_on_disk, format_disk_use
 from trimast.model.drills import ACKNOWLEDGE_REMEDY, DrillSummary
@@ -29,6 +27,8 @@ from trimast.model.status import (
 from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
 from trimast.model.units import DAY_MS, format_duration
+from trimast.monitoring.job_problems import find_job_problems
+from trimast.monitoring.problem import NAMED_MAX, Problem, mention_more
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
@@ -136,6 +136,7 @@ def diagnose(
     *,
     is_local: bool = False,
     untrusted: Collection[str] = (),
+    observer: str = "this machine",
 ) -> Diagnosis:
     """Judge a cluster.
 
@@ -144,6 +145,7 @@ def diagnose(
         now_ms: The wall clock time of this machine when they responded.
         is_local: Whether `trimast up` has started the cluster, which changes the remedies.
         untrusted: The HTTP addresses of the masters whose certificates this login does not trust.
+        observer: Who has collected the reports, for the messages.
     """
     best = best_informed(reports)
     masters = judge_masters(reports, untrusted)
@@ -160,9 +162,11 @@ def diagnose(
     quorum_unknown = best.leader is None and _can_untrusted_complete_quorum(masters, voter_reports)
     problems = [
         *_quorum_problems(best, voter_reports, is_local=is_local, is_unknown=quorum_unknown),
-        *_master_problems(masters, reports, has_leader=best.leader is not None, is_local=is_local),
+        *_master_problems(
+            masters, reports, observer, has_leader=bool(best.leader), is_local=is_local
+        ),
         *_spare_problems(spares),
-        *_clock_problems(reports, now_ms),
+        *_clock_problems(reports, observer, now_ms),
         *_expiry_problems(expiries, now_ms),
         *_version_problems(versions),
         *_policy_problems(reports, summary),
@@ -305,6 +309,7 @@ def _quorum_problems(
 def _master_problems(
     masters: list[MasterRow],
     reports: Mapping[str, MasterStatus],
+    observer: str,
     *,
     has_leader: bool,
     is_local: bool,
@@ -322,7 +327,7 @@ def _master_problems(
             yield Problem(f"{name} {UNTRUSTED}", remedy)
         elif report is None and not error:
             yield Problem(
-                f"{name} works, but this machine cannot reach it",
+                f"{name} works, but {observer} cannot reach it",
                 f"check the network: trimast health {master.http}",
             )
         elif report is None:
@@ -374,7 +379,9 @@ def _autopilot_problems(autopilot: AutopilotStatus | None) -> Iterator[Problem]:
         )
 
 
-def _clock_problems(reports: Mapping[str, MasterStatus], now_ms: int) -> Iterator[Problem]:
+def _clock_problems(
+    reports: Mapping[str, MasterStatus], observer: str, now_ms: int
+) -> Iterator[Problem]:
     wrong = {
         name: abs(report.clock_ms - now_ms)
         for name, report in reports.items()
@@ -382,7 +389,7 @@ def _clock_problems(reports: Mapping[str, MasterStatus], now_ms: int) -> Iterato
     }
     if wrong:
         yield Problem(
-            f"the clock of {', '.join(sorted(wrong))} differs from this machine's by "
+            f"the clock of {', '.join(sorted(wrong))} differs from {observer}'s by "
             f"{format_duration(max(wrong.values()))}",
             "on the machine that is wrong: timedatectl set-ntp true",
         )

@@ -6,8 +6,6 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from trimast.cli.cluster.diagnosis import Diagnosis, diagnose
-from trimast.cli.cluster.problem import NAMED_MAX, Problem
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, PilotedMaster, WaitReason
 from trimast.model.disk_use import UserDiskUse
@@ -28,6 +26,8 @@ from trimast.model.status import (
     StaleTemplate,
     WaitingJob,
 )
+from trimast.monitoring.diagnosis import Diagnosis, diagnose
+from trimast.monitoring.problem import NAMED_MAX, Problem
 
 DAY_MS = 86_400_000
 IDS = ("m1", "m2", "m3", "m4", "m5")

@@ -10,6 +10,13 @@ NAMED_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Problem:
+    """Something that is wrong with a cluster.
+
+    Attributes:
+        problem: What is wrong.
+        remedy: How to fix it.
+    """
+
     problem: str
     remedy: str
 
