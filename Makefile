@@ -217,7 +217,7 @@ test-unprivileged: setup bytecode
 long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/openid/ready .venv/stores/ready .venv/lock-tools/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh openssl,iproute2 prometheus-alertmanager victoria-metrics openssh-client openssl)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
-	@$(call install_tools,fusermount3,fuse3)
+	@$(call install_tools,fusermount3 certutil,fuse3 libnss3-tools)
 	@$(call install_tools,glewlwyd,glewlwyd)
 	@$(call install,-e '.[engines$(comma)mpi]')
 

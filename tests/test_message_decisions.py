@@ -20,6 +20,7 @@ TRANSLATORS = {
     "master/registry/jobs/history.py": "stored errors of updates",
     "master/migrations/records.py": "older snapshots",
     "replication/transport/tls_channel.py": "OpenSSL, between masters",
+    "trimast/jobs/failure_causes.py": "dynamic loaders",
     "trimast/mesos/protocol_messages.py": "the protocol of Mesos",
     "trimast/model/jobs/cron.py": "cronsim",
     "trimast/net/client/coroutine_thread.py": "asyncio",

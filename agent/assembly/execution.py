@@ -65,6 +65,7 @@ class Execution:
             admit=lambda order: self.disk.admit(order),
             room=self.inputs,
             checkpoints=storage.checkpoints.downloader,
+            await_gang=context.link.await_gang,
         )
         self.containerizer.link.watch_disk(find_floor(work_dir.path, storage.reserve))
         self._assemble_disk(context, storage)

@@ -7,6 +7,7 @@ import asyncio
 import math
 import signal
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -32,6 +33,7 @@ from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.bridge import Bridges
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.exec import ExecProcesses
+from trimast.agent.runtime.gang_gate import AwaitGang, GangGate, never_wait
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.isolation import NO_ISOLATION, IsolationSettings
 from trimast.agent.runtime.launch_pipeline import (
@@ -124,6 +126,7 @@ class LauncherContainerizer:
         admit: Admit = lambda _order: None,
         room: InputRoom | None = None,
         checkpoints: CheckpointDownloader | None = None,
+        await_gang: AwaitGang = never_wait,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -189,6 +192,7 @@ class LauncherContainerizer:
             room=room,
             checkpoints=checkpoints,
         )
+        self._gangs = GangGate(await_gang, on_event)
         self._is_closed = False
         self.wants_lease = asyncio.Event()
         self._usage = UsageQuery()
@@ -257,10 +261,14 @@ class LauncherContainerizer:
             self._secrets.expect(LaunchId(order.key, order.fence))
         if order.needs_lease:
             self.wants_lease.set()
+        self._gangs.expect(order)
         self.preparer_pool.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
         run = LaunchId(key, fence)
+        if self._gangs.cancel(run):
+            self._fail(revoked_event(run))
+            return
         if self._containers.cancel(run) or self._fetches.cancel(run):
             return
         held = self._held.get(run)
@@ -335,6 +343,7 @@ class LauncherContainerizer:
         self._shortages.pop(LaunchId(key, fence), None)
         self._containers.forget(LaunchId(key, fence))
         self._bridges.forget(LaunchId(key, fence))
+        self._gangs.forget(LaunchId(key, fence))
         self._secrets.forget(LaunchId(key, fence))
         self.terminals.forget(LaunchId(key, fence))
         if self._environments is not None:
@@ -379,6 +388,7 @@ class LauncherContainerizer:
         self._is_closed = True
         self._send_forget()
         self.exec_processes.on_launcher_lost()
+        await self._gangs.close()
         await self._fetches.close()
         if self._environments is not None:
             await self._environments.close()
@@ -434,13 +444,14 @@ class LauncherContainerizer:
     def _provide_container(self, run: LaunchId, prepared: Prepared) -> None:
         start, container = prepared
         if container is None:
-            self._send_start(start)
+            self._gangs.pass_through(run, partial(self._send_start, start))
             return
 
         def on_ready(podman_start: msg.StartTask) -> None:
-            self._cancelled.discard(run)  # It came too late. The core kills the task once it runs.
-            if not self._is_closed:
-                self._send_start(podman_start)
+            if run in self._cancelled:
+                on_failed(revoked_event(run))
+            elif not self._is_closed:
+                self._gangs.pass_through(run, partial(self._send_start, podman_start))
 
         def on_failed(failure: StartFailed) -> None:
             self._cancelled.discard(run)

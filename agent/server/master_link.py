@@ -241,6 +241,16 @@ class MasterLink:
         reply = await _await_reply(stub.JoinRound(request, timeout=timeout_s))
         return 0 if reply is None else reply.round_ms
 
+    async def await_gang(self, agent_id: AgentId, launch: LaunchId) -> bool:
+        """Implement `AwaitGang`."""
+        if self._invitation is None or not self._is_welcomed:
+            return False
+        request = agent_link_pb2.AwaitGangRequest(agent_id=agent_id, task_id=launch.key.task_id)
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+        timeout_s = ROUND_WAIT_S + REQUEST_TIMEOUT_S
+        reply = await _await_reply(stub.AwaitGang(request, timeout=timeout_s))
+        return reply is not None and reply.may_start
+
     async def authorize_input(self, read: InputRead) -> str | None:
         """Return the owner of a job if the leader allows this read, and otherwise None.
 

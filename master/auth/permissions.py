@@ -104,6 +104,7 @@ FOR_AGENTS: Final = frozenset(
         "/trimast.v1.AgentLink/Connect",
         "/trimast.v1.RunningJobs/FindRunning",
         "/trimast.v1.RunningJobs/AuthorizeInput",
+        "/trimast.v1.RunningJobs/AwaitGang",
         "/trimast.v1.RunningJobs/FindCheckpoints",
         "/trimast.v1.RunningJobs/JoinRound",
         "/trimast.v1.RunningJobs/RenewLease",

@@ -15,12 +15,14 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.results.needs import keeps_results_of
 from trimast.master.server.copy_rounds import CopyRounds
+from trimast.master.server.gang_starts import GangStarts
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.checkpoints import CheckpointNeed
+from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.results import InputRead
 from trimast.model.releases import Rule
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -33,6 +35,7 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
     def __init__(self, leader_check: LeaderCheck) -> None:
         self._leader_check = leader_check
         self._rounds: CopyRounds | None = None
+        self._gangs = GangStarts()
 
     def _rounds_of(self, leader: ActiveLeader) -> CopyRounds:
         if self._rounds is None or self._rounds.leader is not leader:
@@ -106,6 +109,18 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         except (ValueError, KeyError) as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"report: {error}")
         return pb.JoinRoundReply(round_ms=await self._rounds_of(leader).join(agent_id, report))
+
+    async def AwaitGang(  # noqa: N802 - gRPC's name
+        self, request: pb.AwaitGangRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.AwaitGangReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        try:
+            member = InstanceId.parse(TaskId(request.task_id))
+        except ValueError as error:
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"task_id: {error}")
+        may_start = await self._gangs.wait(leader.state.registry, agent_id, member)
+        return pb.AwaitGangReply(may_start=may_start)
 
     async def RenewLease(  # noqa: N802 - gRPC's name
         self, request: pb.RenewLeaseRequest, context: grpc.aio.ServicerContext[Any, Any]

@@ -1,5 +1,6 @@
 """Classifies failed attempts, so that clients can show a build log or a remedy."""
 
+import re
 from enum import Enum, auto
 from typing import Final
 
@@ -8,6 +9,15 @@ from trimast.net.client.responses import AttemptRow, InstanceRow
 
 _COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""
+
+_MISSING_LIBRARY: Final = re.compile(
+    r"(?P<glibc>[\w.+-]{1,100}): cannot open shared object file"
+    r"|Error loading shared library (?P<musl>[\w.+-]{1,100})"
+)
+_OLD_LIBRARY: Final = re.compile(
+    r"(?P<library>[\w.+-]{1,100}): version `(?P<version>[\w.]{1,40})' not found"
+)
+"""These are the messages of dynamic loaders. A missing library also has the exit code above."""
 
 
 class FailureCause(Enum):
@@ -26,7 +36,7 @@ _START_CAUSES: Final[dict[str, FailureCause]] = {
     StartError.OUTPUT_FILE: FailureCause.OUTPUT_FILE,
     StartError.PROGRAM_MISSING: FailureCause.PROGRAM_MISSING,
 }
-REMEDIES: Final = {
+_REMEDIES: Final = {
     FailureCause.HEALTH_CHECK: (
         "check the path in --health, or allow more time with the job's field `health`"
     ),
@@ -48,6 +58,38 @@ def classify_failure(
     if exit_code == _COMMAND_NOT_FOUND:
         return FailureCause.PROGRAM_MISSING
     return FailureCause.OTHER
+
+
+def find_remedy(row: AttemptRow | InstanceRow, *, is_local: bool = False) -> str | None:
+    """Return what a user can do about a failure, or None if its message says all that is known.
+
+    Args:
+        is_local: Whether the agents run on the user's machine.
+    """
+    line = row["last_error_line"]
+    if found := _MISSING_LIBRARY.search(line):
+        return _advise_on_library(found["glibc"] or found["musl"], is_local=is_local)
+    if found := _OLD_LIBRARY.search(line):
+        return (
+            f"the program needs {found['version']}, but {found['library']} on the agent is older; "
+            "compile the program in the job, link it statically, or run it with --image"
+        )
+    cause = classify_row(row)
+    if cause is FailureCause.PROGRAM_MISSING and is_local:
+        return None
+    return _REMEDIES.get(cause)
+
+
+def _advise_on_library(library: str, *, is_local: bool) -> str:
+    problem = f"the program cannot load the library {library}"
+    if is_local:
+        return f"{problem}; install it, or pass its directory with --env LD_LIBRARY_PATH=DIR"
+    return (
+        f"{problem} on the agent. A program that was linked on your machine looks for it under "
+        "your paths: compile it in the job, or, if the job's conda environment has the library, "
+        "start it with LD_LIBRARY_PATH=$CONDA_PREFIX/lib. Otherwise, add the library's package "
+        "to the environment or to the agents, or use --image"
+    )
 
 
 def classify_row(row: AttemptRow | InstanceRow) -> FailureCause:

@@ -24,7 +24,7 @@ from trimast.jobs.errors import (
     warn_about,
     warn_about_caveats,
 )
-from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
+from trimast.jobs.failure_causes import FailureCause, classify_failure, find_remedy
 from trimast.jobs.fetched import mark_fetched, mark_if_no_files
 from trimast.jobs.fields import JobFields
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
@@ -158,7 +158,7 @@ class Job:
         others = [
             failure for failure in failed[-_FAILURES_NAMED:] if failure["message"] != row["reason"]
         ]
-        remedies = {REMEDIES.get(classify_row(failure)) for failure in failed}
+        remedies = {find_remedy(failure) for failure in failed}
         build_log = read_build_log(self._client, name)
 
         def describe(messages: Iterable[str]) -> str:

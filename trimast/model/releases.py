@@ -69,6 +69,7 @@ class Rule:
     DRILLS: Final = _RELEASE_2_1
     DROP_OUTDATED_HOLDS: Final = _RELEASE_2_1
     END_TASKS_BY_DEADLINE: Final = _RELEASE_2_1
+    GANGS_START_TOGETHER: Final = _RELEASE_2_1
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
     LEASES: Final = _RELEASE_2_1
@@ -96,7 +97,7 @@ ADDED_RESPONSE_KEYS: Final = {
     "JobDefinition": {"qualified_name"},
     "JobDetails": {"scarcity", "scarcity_note"},
     "InstanceRow": {"checkpoint", "killed_at_ms"},
-    "JobRow": {"is_unfetched"},
+    "JobRow": {"is_preparing", "is_unfetched"},
     "OutputLocation": {"is_empty", "other_holders", "ran_on"},
     "UserDiskUse": {"unfetched_bytes"},
     "ProviderSettings": {"domain", "groups_separator", "scopes"},

@@ -6,7 +6,7 @@ import stat
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -167,7 +167,8 @@ class Fetcher:
                 await self._fetch_uri(fetch, uri)
                 fetch.fetched_uris += 1
             for wanted in inputs:
-                await self._fetch_input(fetch, wanted)
+                with fetch.wait.report_if_slow(f"the results of {wanted.job} are being copied"):
+                    await self._fetch_input(fetch, wanted)
 
     async def _fetch_input(self, fetch: _Fetch, wanted: JobInput) -> None:
         stop = StopFlag()
@@ -227,7 +228,7 @@ class Fetcher:
         if not uri.cache:
             target = tree.file(uri.path, _mode_of(uri))
             try:
-                with _report_slow_masters(uri, fetch.wait):
+                with _report_slow_download(uri, fetch.wait):
                     await self._download(uri, stored, target, tree.uid)
             finally:
                 os.close(target)
@@ -235,7 +236,7 @@ class Fetcher:
                 await self._unpack(uri, tree.read(uri.path), tree, fetch)
             return
         key = f"{uri.source}\n{uri.checksum}"
-        with _report_slow_masters(uri, fetch.wait):
+        with _report_slow_download(uri, fetch.wait):
             cached = await self._cache.get(
                 fetch.user, key, lambda file: self._download(uri, stored, file, tree.uid)
             )
@@ -311,9 +312,9 @@ class Fetcher:
             os.close(source)
 
 
-def _report_slow_masters(uri: Uri, wait: StartWait) -> AbstractContextManager[None]:
+def _report_slow_download(uri: Uri, wait: StartWait) -> AbstractContextManager[None]:
     if not uri.is_stored:
-        return nullcontext()
+        return wait.report_if_slow("its files are being downloaded")
     return wait.report_if_slow("its files have not yet arrived from the masters")
 
 

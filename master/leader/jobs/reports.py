@@ -16,6 +16,7 @@ from trimast.master.leader.scheduler.failed_starts import (
     list_unused_volumes,
     record_start,
 )
+from trimast.master.leader.scheduler.memory.environments import key_of
 from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.prefetch import prefetch_behind
 from trimast.master.leader.scheduler.probes import judge_failure
@@ -173,12 +174,12 @@ def _record_report_time(
 def _record_environment(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
     """Note that an agent has the environment of an instance whose process has started."""
     job = state.registry.jobs.records.get(instance_id.job)
-    if job is None or (environment := job.info.run.options.environment) is None:
+    if job is None or (key := key_of(job)) is None:
         return
     instance = state.registry.jobs.instance(instance_id.job, instance_id.number)
     is_current = instance is None or instance.version == job.version
     if is_current and update.state in (TaskState.RUNNING, TaskState.FINISHED):
-        state.jobs.warm.record(job.owner, environment.digest, update.agent_id)
+        state.jobs.environments.record_start(key, update.agent_id)
 
 
 def _record_result(

@@ -15,6 +15,7 @@ from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.closing_times import find_closing_ms
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
 from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity, EligibleAgents
+from trimast.master.leader.scheduler.memory.environments import EnvironmentKey, key_of
 from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
@@ -40,7 +41,7 @@ from trimast.model.gpu_shares import (
     gpus_of,
     share_in,
 )
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo, host_volumes_of
 from trimast.model.jobs.rules import validate_job_rules
 from trimast.model.ports import number_of_ports
@@ -165,10 +166,8 @@ class Snapshot:
         self._running = state.registry.jobs.running_on(job.name)
         self._starting = state.jobs.starts.on_agents.get(job.name) or Counter()
         self._failing = state.jobs.failing.of(job.name)
-        self._warm: Container[AgentId] = ()
-        environment = job.run.options.environment
-        if environment is not None and (record := state.registry.jobs.records.get(job.name)):
-            self._warm = state.jobs.warm.of(record.owner, environment.digest)
+        record = state.registry.jobs.records.get(job.name)
+        self.environment: Final = None if record is None else key_of(record)
         for agent_id in agent_ids:
             if agent_id in state.registry.agents:
                 self.add(agent_id)
@@ -186,7 +185,6 @@ class Snapshot:
             free,
             running=self.running_on(agent_id),
             is_failing=agent_id in self._failing,
-            has_environment=agent_id in self._warm,
             is_releasable=agent_id in cluster.registry.pool_machines
             and _is_idle(cluster, agent_id),
             status=cluster.agents.status(agent_id),
@@ -194,6 +192,8 @@ class Snapshot:
             volume_roots=("/",) if link is None else link.volume_roots,
             loads=usable_loads(cluster, agent_id),
         )
+        if self.environment is not None:
+            room.builds = _count_builds(cluster, agent_id, self.environment)
         if link is not None and link.served_users is not None:
             room.serves_owner = serves_job(cluster, link.served_users, self.job)
         if room.agent.planned_drain or cluster.registry.machines:
@@ -408,6 +408,19 @@ def count_possible(state: LeaderState, job: JobInfo, without: Container[AgentId]
 def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
     """Yield the ready agents that could run an instance if they were idle."""
     return (agent_id for _, agent_ids in _eligible_agents(state, job) for agent_id in agent_ids)
+
+
+def _count_builds(state: LeaderState, agent_id: AgentId, environment: EnvironmentKey) -> int:
+    """Return the value of `Room.builds`."""
+
+    def is_placed(name: JobName) -> bool:
+        starting = state.jobs.starts.on_agents.get(name, ())
+        return agent_id in starting or agent_id in state.registry.jobs.running_on(name)
+
+    if agent_id in state.jobs.environments.find_holders(environment):
+        return 0
+    builds = state.jobs.environments.list_builds(agent_id, is_placed)
+    return 0 if environment in builds else 1 + len(builds)
 
 
 def _is_idle(state: LeaderState, agent_id: AgentId) -> bool:

@@ -99,6 +99,7 @@ class Placer:
             room.ports += picked
         room.running += count
         room.is_releasable = False
+        room.builds = 0
         room.volume_slots -= count
         if unschedulable_reason(self._job, room) is None:
             heappush(self._fitting, (score(self._job, room), room))
@@ -170,17 +171,19 @@ def score(job: JobInfo, room: Room) -> Score:
 def _rank_by_strategy(job: JobInfo, room: Room, stranded: int) -> tuple[int, ...]:
     free = scarcest_free(room.total, room.unused)
     gap = _measure_gap(job, room)
-    must_build = not room.has_environment
+    # A build of its own is a small cost, but one behind others makes the job wait for them.
+    must_build = room.builds > 0
+    builds_ahead = max(0, room.builds - 1)
     match job.policy.strategy:
         case Strategy.PACK:
-            return gap, stranded, must_build, free
+            return gap, stranded, builds_ahead, must_build, free
         case Strategy.SPREAD:
-            return room.running, gap, stranded, -free, must_build
+            return room.running, gap, stranded, builds_ahead, -free, must_build
         case Strategy.BALANCE:
             if _lacks_core(job, room):
-                return gap, True, -free, must_build
+                return gap, True, builds_ahead, -free, must_build
             # A trickle of instances must not keep every machine of a pool in use.
-            return gap, False, room.is_releasable, stranded, -free, must_build
+            return gap, False, room.is_releasable, stranded, builds_ahead, -free, must_build
 
 
 def _measure_gap(job: JobInfo, room: Room) -> int:

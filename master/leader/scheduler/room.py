@@ -44,7 +44,8 @@ class Room(Struct):
         gpu_slots: The slots that were picked for the job's shares.
         ports: The ports that were picked for the job and are no longer free.
         volume_slots: How many instances their volumes allow there.
-        has_environment: Whether the job's environment is probably built there.
+        builds: 0 if the agent probably has the job's environment or is building it. Otherwise
+            the number of builds that it would then have, including this one.
         is_releasable: Whether it is an idle machine of a pool.
         time_left_ms: The time until batch jobs must have left, or None.
         serves_owner: Whether it takes the work of the job's owner. True if unknown.
@@ -62,7 +63,7 @@ class Room(Struct):
     owed: Resources = NOTHING
     ports: list[int] = field(default_factory=list)
     volume_slots: int = UNLIMITED
-    has_environment: bool = False
+    builds: int = 0
     is_releasable: bool = False
     time_left_ms: int | None = None
     loads: SlotLoads = field(default_factory=dict)

@@ -137,6 +137,11 @@ def _search(snapshot: Snapshot, count: int) -> None:
             break
     if missing:
         return
+    if snapshot.environment is not None:
+        holders = snapshot.cluster.jobs.environments.find_holders(snapshot.environment)
+        for agent_id in islice(holders, SAMPLE):
+            if agent_id in snapshot.cluster.registry.agents:
+                snapshot.add(agent_id)
     if job.policy.strategy is Strategy.BALANCE:
         idle = candidate_agents(snapshot.cluster, job, only=Preference.IDLE)
         for agent_id in islice(idle, count):
@@ -277,6 +282,8 @@ def _promise(
         needed = _times(info.run.template.resources, len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.policy.role), needed, info.name)
         starts.append(assignment)
+        if snapshot.environment is not None:
+            state.jobs.environments.record_placement(snapshot.environment, info.name, agent_id)
         if info.policy.strategy is Strategy.BALANCE and len(snapshot.rooms) >= SAMPLE:
             state.jobs.agents.mark_freed(agent_id)  # The next sample has other agents.
         elif room.gpu_slots:

@@ -9,6 +9,7 @@ from trimast.master.leader.jobs.memory.cron import CronTimes
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.results.inputs import InputLocator
 from trimast.master.leader.scheduler.memory.agent_index import AgentIndex
+from trimast.master.leader.scheduler.memory.environments import AgentEnvironments
 from trimast.master.leader.scheduler.memory.failing_agents import FailingAgents
 from trimast.master.leader.scheduler.memory.inheritance import Inheritance
 from trimast.master.leader.scheduler.memory.pace import Pace
@@ -22,7 +23,6 @@ from trimast.master.leader.scheduler.memory.queue import JobQueue
 from trimast.master.leader.scheduler.memory.reservations import Reservations
 from trimast.master.leader.scheduler.memory.searches import Searches
 from trimast.master.leader.scheduler.memory.waiting_jobs import RequeueBacklog, WaitingJobs
-from trimast.master.leader.scheduler.memory.warm_agents import WarmAgents
 from trimast.master.leader.services.memory.rollouts import Rollouts, SurgeClocks
 from trimast.master.leader.services.memory.scaling_history import ScalingHistory
 from trimast.master.leader.services.memory.spreading import Spreading
@@ -72,7 +72,7 @@ class JobScheduler(Struct):
     searches: Searches = field(default_factory=Searches)
     agents: AgentIndex = field(default_factory=AgentIndex)
     failing: FailingAgents = field(default_factory=FailingAgents)
-    warm: WarmAgents = field(default_factory=WarmAgents)
+    environments: AgentEnvironments = field(default_factory=AgentEnvironments)
     ports: PortPicker = field(default_factory=PortPicker)
     paces: dict[JobName, Pace] = field(default_factory=dict)
 

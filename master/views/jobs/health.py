@@ -113,6 +113,15 @@ def explain_set_aside(failures: FailureMemory, job: JobRecord) -> list[str]:
     return []
 
 
+def is_preparing(registry: RegistryState, name: JobName) -> bool:
+    """Return whether a job is on agents, but all of its instances there wait to start."""
+    postponed = registry.jobs.postponed.get(name)
+    if not postponed or len(postponed) < registry.jobs.number_running(name):
+        return False
+    sample = islice(postponed, _EXAMINED_MAX)
+    return all(registry.tasks[key].state is TaskState.STARTING for key in sample)
+
+
 def describe_wait(registry: RegistryState, job: JobRecord, *, with_messages: bool) -> str:
     """Return the transient error that keeps an instance from starting or finishing, or "".
 

@@ -28,7 +28,12 @@ from trimast.master.views.jobs.attempts import (
 )
 from trimast.master.views.jobs.checkpoints import CheckpointCopy, describe_copies
 from trimast.master.views.jobs.failure_groups import item_of
-from trimast.master.views.jobs.health import describe_skips, describe_wait, find_failure
+from trimast.master.views.jobs.health import (
+    describe_skips,
+    describe_wait,
+    find_failure,
+    is_preparing,
+)
 from trimast.master.views.jobs.report import started_at_ms
 from trimast.master.views.services.addresses import InstanceAddress, address_of, serving_task
 from trimast.master.views.services.rollouts import Rollout, describe_rollout
@@ -99,6 +104,8 @@ class JobRow(Struct, frozen=True, gc=False):
             may have been full. `reason` then has the remedy.
         is_unfetched: Whether it has finished, and agents keep its results until you fetch them or
             forget the job.
+        is_preparing: Whether all of its running instances still wait on their agents for files, an
+            environment or their gang. `reason` then says for what.
         has_checkpoints: Whether its instances have left checkpoints, from which a retry resumes.
         key: The job's part of its task ids. It is its name, or `NAME~2` if that was taken.
         is_shared: Whether the members of its role may read, control and update it.
@@ -136,6 +143,7 @@ class JobRow(Struct, frozen=True, gc=False):
     mixed_inputs: tuple[JobName, ...] = ()
     done_on_full_disk: int = 0
     is_unfetched: bool = False
+    is_preparing: bool = False
     has_checkpoints: bool = False
     key: JobName = JobName("")
     is_shared: bool = False
@@ -303,6 +311,7 @@ def _with_progress(
         mixed_inputs=mixed_inputs,
         done_on_full_disk=done_on_full_disk,
         is_unfetched=job.ended_at_ms is not None and is_unfetched(registry, job, registry.clock_ms),
+        is_preparing=is_preparing(registry, info.name),
         has_checkpoints=info.name in jobs.checkpoints.lineages,
     )
 

@@ -132,6 +132,11 @@ class RunningJobsStub:
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundReply.FromString,
                 _registered_method=True)
+        self.AwaitGang = channel.unary_unary(
+                '/trimast.v1.RunningJobs/AwaitGang',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangReply.FromString,
+                _registered_method=True)
 
 
 class RunningJobsServicer:
@@ -172,6 +177,13 @@ class RunningJobsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AwaitGang(self, request, context):
+        """Reports that a member of a gang is ready to start, and waits a while for the others.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -199,6 +211,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.JoinRound,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundReply.SerializeToString,
+            ),
+            'AwaitGang': grpc.unary_unary_rpc_method_handler(
+                    servicer.AwaitGang,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -336,6 +353,33 @@ class RunningJobs:
             '/trimast.v1.RunningJobs/JoinRound',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.JoinRoundReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AwaitGang(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/AwaitGang',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -46,6 +46,8 @@ class RunningJobsStub:
     """Extends the lease of an agent's tasks. It fails while the agent has an outage."""
     JoinRound: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.JoinRoundRequest, _agent_link_pb2.JoinRoundReply]
     """Reports a step of copying a running checkpoint directory, and waits for the rest of the gang."""
+    AwaitGang: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.AwaitGangRequest, _agent_link_pb2.AwaitGangReply]
+    """Reports that a member of a gang is ready to start, and waits a while for the others."""
 
 class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -87,5 +89,13 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.JoinRoundRequest, _abc.Awaitable[_agent_link_pb2.JoinRoundReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.JoinRoundReply]:
         """Reports a step of copying a running checkpoint directory, and waits for the rest of the gang."""
+
+    @_abc_1.abstractmethod
+    def AwaitGang(
+        self,
+        request: _agent_link_pb2.AwaitGangRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.AwaitGangRequest, _abc.Awaitable[_agent_link_pb2.AwaitGangReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.AwaitGangReply]:
+        """Reports that a member of a gang is ready to start, and waits a while for the others."""
 
 def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

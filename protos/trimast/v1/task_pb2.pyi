@@ -431,6 +431,7 @@ class ProcessOptions(_message.Message):
     MOUNTS_FIELD_NUMBER: _builtins.int
     LOCAL_IMAGE_ID_FIELD_NUMBER: _builtins.int
     ENVIRONMENT_FIELD_NUMBER: _builtins.int
+    AWAITS_GANG_FIELD_NUMBER: _builtins.int
     has_stdin: _builtins.bool
     output: _builtins.str
     error: _builtins.str
@@ -440,6 +441,7 @@ class ProcessOptions(_message.Message):
     is_service: _builtins.bool
     counts_calls: _builtins.bool
     local_image_id: _builtins.str
+    awaits_gang: _builtins.bool
     @_builtins.property
     def secret_variables(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -464,10 +466,11 @@ class ProcessOptions(_message.Message):
         mounts: _abc.Iterable[Global___ProcessOptions.VolumeMount] | None = ...,
         local_image_id: _builtins.str = ...,
         environment: Global___ProcessOptions.Environment | None = ...,
+        awaits_gang: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "environment", b"environment", "workdir", b"workdir"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "awaits_gang", b"awaits_gang", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__workdir: _TypeAlias = _typing.Literal["workdir"]  # noqa: Y015
     _WhichOneofArgType__workdir: _TypeAlias = _typing.Literal["_workdir", b"_workdir"]  # noqa: Y015

@@ -2,7 +2,9 @@
  *
  * The file $WRONG_CLOCK contains the number of seconds, and may change while the process runs.
  */
+#define _GNU_SOURCE
 #include <fcntl.h>
+#include <semaphore.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -42,4 +44,11 @@ int gettimeofday(struct timeval *restrict result, void *restrict zone) {
     clock_gettime(CLOCK_REALTIME, &now);
     *result = (struct timeval){now.tv_sec, now.tv_nsec / 1000};
     return 0;
+}
+
+/* The locks of some Pythons wait until a time of the wall clock, which the kernel knows unshifted. */
+int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline) {
+    struct timespec real = *deadline;
+    if (ahead_s != NULL) real.tv_sec -= *ahead_s;
+    return sem_clockwait(semaphore, CLOCK_REALTIME, &real);
 }

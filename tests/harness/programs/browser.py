@@ -1,12 +1,17 @@
 """Opens the web page in a real browser, and fails on any error."""
 
+import os
 import shutil
-from collections.abc import Iterator
+import subprocess
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import Page, sync_playwright
+
+from trimast.model.addresses import is_loopback
 
 CHROMIUM = shutil.which("chromium")
 HEADLESS_CHROMIUM = shutil.which("chromium-headless-shell") or CHROMIUM
@@ -18,13 +23,29 @@ RELOAD_IF_ABORTED = (
 needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="needs Debian's package chromium")
 
 
+def trust_authority(home: Path, certificate: Path) -> None:
+    """Make a browser with this `HOME` trust a CA, as its user would in the settings."""
+    database = home / ".pki" / "nssdb"
+    database.mkdir(parents=True)
+    certutil = ["certutil", "-d", f"sql:{database}"]
+    subprocess.run([*certutil, "-N", "--empty-password"], check=True)
+    subprocess.run([*certutil, "-A", "-t", "C,,", "-n", "cluster", "-i", certificate], check=True)
+
+
 @contextmanager
-def a_page(address: str) -> Iterator[Page]:
-    """Open the web UI of a master. Fail on script errors, and on requests to other hosts."""
+def a_page(address: str, variables: Mapping[str, str] | None = None) -> Iterator[Page]:
+    """Open the web UI of a master. Fail on script errors, and on requests to other hosts.
+
+    Args:
+        address: The master's `host:port`, or a link from `trimast web --link`.
+        variables: Additions to the environment of the browser.
+    """
     faults: list[str] = []
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=HEADLESS_CHROMIUM, args=["--no-sandbox", "--disable-gpu"]
+            executable_path=HEADLESS_CHROMIUM,
+            args=["--no-sandbox", "--disable-gpu"],
+            env={**os.environ, **(variables or {})},
         )
         page = browser.new_context().new_page()
         # Chromium aborts all requests whenever another test creates a network interface.
@@ -47,10 +68,10 @@ def a_page(address: str) -> Iterator[Page]:
         )
 
         def check_host(url: str) -> None:
-            if urlsplit(url).hostname != "127.0.0.1":
+            if not is_loopback(urlsplit(url).hostname or ""):
                 faults.append(url)
 
-        page.goto(f"http://{address}/")
+        page.goto(address if "://" in address else f"http://{address}/")
         try:
             yield page
         except Exception as error:

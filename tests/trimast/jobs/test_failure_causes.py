@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
 from trimast.agent.launcher.launch import ExplainedError, StartFailure
-from trimast.jobs.failure_causes import FailureCause, classify_failure
+from trimast.jobs.failure_causes import FailureCause, classify_failure, find_remedy
 from trimast.link.reports import report_from_proto, report_to_proto
 from trimast.master.views.jobs.attempts import attempt_rows
 from trimast.model.ids import TaskId
@@ -42,3 +42,35 @@ def test_the_code_of_a_failed_start_decides_whatever_its_message_says(code: Star
         assert cause is FailureCause.OTHER  # The masters act on it, so clients need not.
     else:
         assert cause is FailureCause[code.name]
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "line", "expected"),
+    [
+        (
+            127,
+            "./a.out: error while loading shared libraries: libmpi.so.12: cannot open shared "
+            f"object file: {ENOENT}",
+            "cannot load the library libmpi.so.12 on the agent",
+        ),
+        (
+            1,
+            f"ImportError: libGL.so.1: cannot open shared object file: {ENOENT}",
+            "cannot load the library libGL.so.1 on the agent",
+        ),
+        (
+            127,
+            f"Error loading shared library libstdc++.so.6: {ENOENT} (needed by ./a.out)",
+            "cannot load the library libstdc++.so.6 on the agent",
+        ),
+        (
+            1,
+            "./a.out: /lib/libc.so.6: version `GLIBC_2.38' not found (required by ./a.out)",
+            "needs GLIBC_2.38, but libc.so.6 on the agent is older",
+        ),
+        (127, "sh: 1: solver: not found", "upload it with --file"),
+    ],
+)
+def test_a_library_that_cannot_be_loaded_is_named(exit_code, line, expected) -> None:
+    row = {"reason": "exited", "exit_code": exit_code, "start_error": None, "last_error_line": line}
+    assert expected in find_remedy(row)

@@ -11,6 +11,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_api, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.filters import add_filters, filters_to_query
+from trimast.cli.job.listing import name_state
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.job.provenance import describe_provenance
 from trimast.cli.lazy_group import LazyGroup
@@ -407,7 +408,7 @@ def _to_json(shown: JobDetails, report: JobReport | None, fields: Row) -> Row:
 
 def _print(shown: JobDetails, report: JobReport | None, fields: Row) -> None:
     row = shown["job"]
-    title = f"{row['name']}  {row['state']}"
+    title = f"{row['name']}  {name_state(row)}"
     if row["reason"]:
         title += f" ({row['reason']})"
     print(printable(title))

@@ -47,7 +47,7 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
         if sys.stdout.isatty() and not (shows_all or as_json):
             found, footer = _fetch_screenful(api, query)
         else:
-            found = list(api.list("/v1/jobs", JSON_COLUMNS, **query))
+            found = list(api.list("/v1/jobs", (*JSON_COLUMNS, "is_preparing"), **query))
         if not as_json:
             waiting = (job for job in found if job["state"] == "waiting" and not job["reason"])
             for job in islice(waiting, EXPLAINED_MAX):
@@ -59,6 +59,8 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
     if footer:  # Each job has only one line, so the reason needs all the width that it can get.
         optional_columns = (*COUNTS, "priority", "owner", "resources", "took")
     _add_durations(found)
+    for job in found:
+        job["state"] = name_state(job)
     print_rows(
         found,
         TABLE_COLUMNS,
@@ -69,6 +71,11 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
     )
     if footer:
         click.echo(footer)
+
+
+def name_state(job: JobRow) -> str:
+    """Return the state of a job as people read it."""
+    return "preparing" if job.get("is_preparing") else job["state"]
 
 
 def _fetch_screenful(api: ApiClient, query: Mapping[str, Any]) -> tuple[list[JobRow], str]:

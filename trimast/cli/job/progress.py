@@ -17,7 +17,7 @@ from trimast.cli.job.task_streams import InputFailed, TaskStreams, write_all
 from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import JobFailed, ResultsMissing, list_caveats
-from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row
+from trimast.jobs.failure_causes import FailureCause, classify_row, find_remedy
 from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
 from trimast.model.strings import printable
 from trimast.net.client.responses import Calls, JobDetails, JobRow
@@ -292,10 +292,7 @@ class JobWatch:
             message = failure["message"]
             if job["count"] == 1 and message and failure["reason"] != "exited":
                 print_message(message)
-            cause = classify_row(failure)
-            is_missing = cause is FailureCause.PROGRAM_MISSING
-            remedy = REMEDIES.get(cause)
-            if remedy and not (is_missing and self._masters.is_local):
+            if remedy := find_remedy(failure, is_local=self._masters.is_local):
                 remedies[remedy] = None
         if any(classify_row(failure) is FailureCause.BUILD for failure in failures):
             self._print_build_log()

@@ -59,6 +59,7 @@ class ProcessOptions(Value):
         mounts: The named volumes.
         local_image_id: The image to run if the machine has it, whatever the tag stands for now.
         environment: The Python environment to run in.
+        awaits_gang: The process starts only when the leader says that its whole gang is ready.
     """
 
     has_stdin: bool = False
@@ -74,6 +75,7 @@ class ProcessOptions(Value):
     mounts: tuple[VolumeMount, ...] = ()
     local_image_id: str = ""
     environment: Annotated[Environment | None, Since(Rule.JOB_ENVIRONMENTS)] = None
+    awaits_gang: Annotated[bool, Since(Rule.GANGS_START_TOGETHER)] = False
 
     @property
     def merges_stderr(self) -> bool:

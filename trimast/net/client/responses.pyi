@@ -636,6 +636,7 @@ class JobRow(TypedDict):
     mixed_inputs: list[str]
     done_on_full_disk: int
     is_unfetched: NotRequired[bool]
+    is_preparing: NotRequired[bool]
     has_checkpoints: bool
     key: str
     is_shared: bool

@@ -104,7 +104,7 @@ function jobName({ name, is_service, is_cron }) {
 /** The state is that of `trimast jobs`.
  * @param {Api.JobRow} job */
 export function jobState(job) {
-  return [badge(job.state), job.is_held && job.ended_at_ms === null && [" ", badge("held")]];
+  return [job.is_preparing ? badge("starting", "preparing") : badge(job.state), job.is_held && job.ended_at_ms === null && [" ", badge("held")]];
 }
 
 /** @param {Api.JobRow} job */

@@ -13,7 +13,7 @@ from trimast.master.leader.scheduler.room import Room
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.records import AgentRecord, AgentState, Drain
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
@@ -120,21 +120,50 @@ def test_a_chosen_agent_takes_instances_until_it_is_full() -> None:
     assert [placer.place_on(A1) for _ in range(3)] == [True, True, False]
 
 
+def with_environment(digest: str) -> dict[str, Any]:
+    uri = {"value": f"trimast:#sha256={digest}", "output_file": ENVIRONMENT_ARCHIVE}
+    return {
+        "environment": {"digest": digest, "python": "3.11"},
+        "uris": [{**uri, "extract": False, "cache": True}],
+    }
+
+
 @pytest.mark.parametrize("strategy", ["pack", "spread", "balance"])
 @pytest.mark.parametrize(("digit", "chosen"), [("1", "a2"), ("2", "a1")])
 def test_an_agent_with_the_environment_is_preferred(strategy: str, digit: str, chosen: str) -> None:
-    def with_environment(digest: str) -> dict[str, Any]:
-        uri = {"value": f"trimast:#sha256={digest}", "output_file": ENVIRONMENT_ARCHIVE}
-        return {
-            "environment": {"digest": digest, "python": "3.11"},
-            "uris": [{**uri, "extract": False, "cache": True}],
-        }
-
     cluster = with_agents(1, 2)
     cluster.submit(name="first", cpus=2, **with_environment("1" * 64))
     cluster.end("first.0.0")
     cluster.submit(name="second", strategy=strategy, **with_environment(digit * 64))
     assert list(cluster.running[AgentId(chosen)]) == ["second.0.0"]
+
+
+@pytest.mark.parametrize("strategy", ["pack", "spread", "balance"])
+def test_no_build_waits_behind_another_while_an_agent_is_idle(strategy: str) -> None:
+    cluster = with_agents(64, 4, 4)
+    for digit in "123":
+        cluster.submit(name=f"job{digit}", strategy=strategy, **with_environment(digit * 64))
+    assert loads(cluster) == [1, 1, 1]
+
+
+def test_a_job_joins_the_build_of_its_environment() -> None:
+    cluster = with_agents(4, 4)
+    for name, digit in (("a", "1"), ("b", "2"), ("c", "2")):
+        cluster.submit(name=name, **with_environment(digit * 64))
+    assert sorted(map(sorted, cluster.running.values())) == [["a.0.0"], ["b.0.0", "c.0.0"]]
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_build_that_has_ended_keeps_no_job_away(has_failed: bool) -> None:
+    cluster = with_agents(4, 8)
+    cluster.submit(name="first", retries=0, **with_environment("1" * 64))
+    cluster.submit(name="plain")
+    if has_failed:
+        cluster.fail_start(TaskId("first.0.0"), A1, "no such package")
+    else:
+        cluster.run("first.0.0")
+    cluster.submit(name="second", **with_environment("2" * 64))
+    assert "second.0.0" in cluster.running[A1]
 
 
 def with_machines(*machines: str) -> JobCluster:
