@@ -17,8 +17,11 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 
 
 def list_modules(root: str) -> "list[str]":
+    """Return the modules that tasks may import. Many packages have more tests than other code."""
     modules = []
-    for directory, _, names in os.walk(root):
+    for directory, children, names in os.walk(root):
+        if "tests" in children:
+            children.remove("tests")
         modules += [f"{directory}/{name}" for name in names if name.endswith(".py")]
     return modules
 

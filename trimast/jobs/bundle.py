@@ -21,8 +21,8 @@ from trimast.jobs.mentions import list_mentioned_names, walk_mentioned
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
+    ENTRIES_MAX,
     TEMPLATE_SUFFIXES,
-    ProjectWalk,
     describe_empty_directory,
     find_fullest,
     format_largest,
@@ -30,18 +30,18 @@ from trimast.jobs.project_files import (
     is_excluded,
     is_secret,
     select_implicit,
+    walk_project,
     warn_once,
 )
 from trimast.jobs.request import JobRequest
 from trimast.jobs.selection import Cause, Omission, Selection
+from trimast.jobs.shared_steps import sharing_steps
 from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name, is_within
 from trimast.model.units import format_mib
 from trimast.net.client.api_client import ApiClient
 from trimast.net.client.uploads import MISSING_PATH, ContentChanged
 from trimast.net.errors import InvalidRequest
 
-ENTRIES_MAX: Final = 100_000
-"""The number of files that an agent extracts by default."""
 ATTEMPTS_MAX: Final = 3
 """How often the files are collected, if they change during the upload."""
 _UNCHECKED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -66,7 +66,8 @@ def upload_files(
     """
     for attempt in range(1, ATTEMPTS_MAX + 1):
         if attempt > 1:
-            selection = select_again()
+            with sharing_steps({}):  # The earlier walk is outdated.
+                selection = select_again()
         entries = selection.entries
         try:
             if has_project or count_bytes(entries) > packs.PACK_BYTES:
@@ -167,7 +168,7 @@ def _select(
         if is_implicit:
             project = select_implicit(root, exclude, is_engine=is_engine)
         else:
-            project, _ = ProjectWalk(root, exclude).take(ENTRIES_MAX)
+            project, _ = walk_project(root, exclude, is_implicit=False)
         if is_engine and is_implicit and not Path.cwd().is_relative_to(root):
             given = None  # The program opens its `files` by their paths from the current directory.
         links = {Path(entry.path) for entry in project.entries if entry.link}
@@ -394,12 +395,15 @@ class _SandboxNames:
         local_path = self._local_paths.get(entry.name)
         if local_path and os.path.realpath(local_path) == os.path.realpath(entry.path):
             return None
-        lineage = (entry.name, *_parents_of(entry.name))
-        other = next(filter(None, map(self._files.get, lineage)), None)
-        if self._is_written_by_task(lineage[-1]):
-            other = f"the task's own {lineage[-1]}"
-        if other is None and not entry.is_directory:
-            other = self._directories.get(entry.name)
+        other = None
+        top = entry.name.partition("/")[0]
+        if self._is_written_by_task(top):
+            other = f"the task's own {top}"
+        elif self._files:
+            lineage = (entry.name, *_parents_of(entry.name))
+            other = next(filter(None, map(self._files.get, lineage)), None)
+        if other is None and entry.name in self._directories and not entry.is_directory:
+            other = self._directories[entry.name]
         if other is None:
             return None
         return (

@@ -92,7 +92,7 @@ class Destination:
         """Move the staged files into place, and return a warning about the files that were there.
 
         Args:
-            staged: The attempt that has written each new file.
+            staged: The attempt that has written each file in `staging`.
             existing: The files that could be taken for results, each with the deciding attempt of
                 its instance, if that was just read completely.
 
@@ -172,7 +172,7 @@ class Destination:
         """Return whether a file is an unchanged copy from this job."""
         copy = self._receipt.get(path)
         return copy is not None and copy == self._describe(
-            path, Origin(copy.attempt, copy.is_success)
+            f"{self.directory}/{path}", Origin(copy.attempt, copy.is_success)
         )
 
     def _yields_to(self, path: str, origin: Origin | None) -> bool:
@@ -208,19 +208,33 @@ class Destination:
     def _move(self, staged: Mapping[str, Origin]) -> None:
         if not staged:
             return
-        for parent in set(map(os.path.dirname, staged)):
-            (self.directory / parent).mkdir(parents=True, exist_ok=True)
+        staging = str(self.staging)
+        copies = {path: self._describe(f"{staging}/{path}", each) for path, each in staged.items()}
         try:
-            for path, origin in staged.items():
-                os.replace(f"{self.staging}/{path}", f"{self.directory}/{path}")
-                self._receipt[path] = self._describe(path, origin)
+            self._move_entries("")
+        except BaseException:
+            copies = {
+                p: copy for p, copy in copies.items() if not os.path.lexists(f"{staging}/{p}")
+            }
+            raise
         finally:
+            self._receipt |= copies
             if self._replaces_before_ns is None:
                 (self.staging / RECEIPT).write_text(json.dumps(self._receipt), encoding="ascii")
                 (self.staging / RECEIPT).replace(self.directory / RECEIPT)
 
+    def _move_entries(self, prefix: str) -> None:
+        """Move the contents of a staged directory. A new directory takes one rename."""
+        for entry in list(os.scandir(f"{self.staging}/{prefix}")):
+            path = prefix + entry.name
+            target = f"{self.directory}/{path}"
+            if entry.is_dir(follow_symlinks=False) and os.path.isdir(target):
+                self._move_entries(f"{path}/")
+            else:
+                os.replace(entry, target)
+
     def _describe(self, path: str, origin: Origin) -> Copy:
-        status = os.lstat(f"{self.directory}/{path}")
+        status = os.lstat(path)
         return Copy(self._job, *origin, status.st_size, status.st_mtime_ns)
 
     def _format(self, paths: Collection[str]) -> str:

@@ -41,7 +41,7 @@ class IgnoreRules(NamedTuple):
 
     def is_ignored(self, path: str, *, is_directory: bool) -> bool:
         """Return whether an absolute path is ignored, given that its parents are not."""
-        name = os.path.basename(path)
+        name = path.rpartition("/")[2]
         for pattern, base, is_negated, needs_directory in self.rules:
             if needs_directory and not is_directory:
                 continue

@@ -9,20 +9,21 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from fnmatch import fnmatchcase
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Final
 
 from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
+from trimast.jobs.staging import Staging
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
-from trimast.output.errors import HiddenByCache, ReadError
-from trimast.output.protocol import Attempts, Entry, FileQuery, is_stream_or_bytecode
+from trimast.output.errors import HiddenByCache
+from trimast.output.protocol import Attempts, Entry, FileQuery
 from trimast.output.reader import OtherHolder, Reader
 from trimast.output.result_table import column_of_parameter
 from trimast.output.spreadsheet import write_csv
@@ -197,36 +198,9 @@ def download(
     Raises:
         OSError: A file cannot be written.
     """
-    written: dict[Path, Entry] = {}
-
-    def root_of(file: Entry) -> str:
-        return "." if is_in_place else str(file.number)
-
-    def consume(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
-        if is_in_place and is_stream_or_bytecode(file.path):
-            return
-        target = _prepare_target(directory / root_of(file), file.path)
-        written[target] = file
-        if not file.link:
-            mode = 0o777 if file.is_executable else 0o666
-            with open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as out:
-                try:
-                    out.writelines(data)
-                except BaseException:
-                    del written[target]
-                    target.unlink()
-                    raise
-
-    gaps = read_files(found, pattern, consume)
-    broken = gaps.by_number.keys() - gaps.truncated
-    fetched = list[str]()
-    for file in sorted(written.values(), key=lambda file: (file.number, file.path)):
-        if file.number in broken:
-            continue
-        if file.link:  # Links are created last, so that no file is written through one.
-            _prepare_target(directory / root_of(file), file.path).symlink_to(file.link)
-        fetched.append(os.path.normpath(f"{root_of(file)}/{file.path}"))
-    return fetched, gaps
+    staging = Staging(directory, is_in_place=is_in_place)
+    gaps = read_files(found, pattern, lambda _location, file, data: staging.write(file, data))
+    return staging.complete(gaps.by_number.keys() - gaps.truncated), gaps
 
 
 def deliver(
@@ -270,22 +244,6 @@ def _write_items(items: JobItems, path: Path) -> None:
         rows.append([str(number), *(items.strings_of(number).values() or [item])])
     with path.open("w", encoding="utf-8", newline="") as file:
         write_csv(file, rows)
-
-
-def _prepare_target(root: Path, path: str) -> Path:
-    """Create the parents of a file from an agent, and remove the links and file in its way."""
-    parts = PurePosixPath(path).parts
-    if not parts or parts[0].startswith("/") or ".." in parts:
-        raise ReadError(f"its agent has sent the path {path!r}", 503)
-    root.mkdir(parents=True, exist_ok=True)
-    for part in parts[:-1]:
-        root /= part
-        if root.is_symlink():
-            root.unlink()
-        root.mkdir(exist_ok=True)
-    target = root / parts[-1]
-    target.unlink(missing_ok=True)
-    return target
 
 
 def confirm_job(client: JobApi, found: JobLocations) -> None:

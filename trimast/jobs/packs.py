@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trimast.jobs.client_cache import locate_cache_entry
+from trimast.model.jobs.pack_times import split_mtime
 from trimast.model.units import MIB
 from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
 
@@ -33,6 +34,8 @@ SETTLED_NS: Final = 2_000_000_000
 """A younger file could change again without a new timestamp, on a file system with coarse ones."""
 _BLOCK_BYTES: Final = 512
 _HEADER_BYTES: Final = 3 * _BLOCK_BYTES
+_FORMAT: Final = 2
+"""It changes with the bytes of packs, so that no digest of other bytes is recalled."""
 _END_OF_ARCHIVE: Final = bytes(2 * _BLOCK_BYTES)
 
 
@@ -57,15 +60,11 @@ class Entry(NamedTuple):
 
     @classmethod
     def from_stat(cls, name: str, path: str, info: os.stat_result) -> Entry:
-        return cls(
-            name=name,
-            path=path,
-            mode=info.st_mode,
-            size=info.st_size if stat.S_ISREG(info.st_mode) else 0,
-            mtime_s=info.st_mtime,
-            link=os.readlink(path) if stat.S_ISLNK(info.st_mode) else "",
-            stamp=(info.st_ctime_ns, info.st_ino),
-        )
+        mode = info.st_mode
+        size = info.st_size if stat.S_ISREG(mode) else 0
+        link = os.readlink(path) if stat.S_ISLNK(mode) else ""
+        stamp = info.st_ctime_ns, info.st_ino
+        return cls(name, path, mode, size, info.st_mtime, link, stamp)
 
     @property
     def is_directory(self) -> bool:
@@ -100,11 +99,13 @@ def divide(entries: Iterable[Entry]) -> list[list[Entry]]:
     large = [entry for entry in ordered if entry.size > PACK_BYTES]
     large.sort(key=lambda entry: -entry.size)
     singles = {entry.name: [entry] for entry in large[:SINGLES_MAX]}
-    rest = [entry for entry in ordered if not entry.is_directory and entry.name not in singles]
+    directories = {entry.name: entry for entry in ordered if entry.is_directory}
+    placed = singles.keys() | directories.keys()
+    rest = [entry for entry in ordered if entry.name not in placed]
     hashes = {entry.name: hashlib.sha256(os.fsencode(entry.name)).digest()[0] for entry in rest}
     shared = _halve(rest, hashes, depth=0)
     # Directories come last, because creating their files changes their times.
-    shared[-1] += [entry for entry in ordered if entry.is_directory]
+    shared[-1] += directories.values()
     return [pack for pack in (*singles.values(), *shared) if pack]
 
 
@@ -132,22 +133,24 @@ def prepare_pack(
         on_read(pack.upload.size)
         return pack
     current: list[Entry] = []
+    headers: list[bytes] = []
 
-    def refresh() -> Iterator[Entry]:
+    def refresh() -> Iterator[tuple[Entry, bytes]]:
         # A file that was rewritten since the walk must not be cut off at its former size.
-        for entry in entries:
-            current.append(entry.refreshed())
-            yield current[-1]
+        for entry in map(Entry.refreshed, entries):
+            current.append(entry)
+            headers.append(_encode_header(entry))
+            yield entry, headers[-1]
 
     settled_ns = time.time_ns() - SETTLED_NS
     digest = hashlib.sha256()
     content = hashlib.sha256()
     size = 0
-    for part in _generate_parts(refresh(), content.update):
-        digest.update(part)
-        size += len(part)
-        on_read(len(part))
-    upload = Upload(digest.hexdigest(), size, partial(_read_again, current))
+    for chunk in _generate_chunks(refresh(), content.update):
+        digest.update(chunk)
+        size += len(chunk)
+        on_read(len(chunk))
+    upload = Upload(digest.hexdigest(), size, partial(_read_again, current, headers))
     pack = Pack(upload, content.hexdigest())
     is_settled = all(entry.stamp[0] < settled_ns for entry in current if entry.size)
     if is_settled and size >= REMEMBERED_BYTES_MIN:
@@ -156,33 +159,34 @@ def prepare_pack(
     return pack
 
 
-def _read_again(entries: Sequence[Entry]) -> Iterator[bytes]:
-    """Yield a pack in chunks that are worth a write each. Raises ContentChanged."""
-    chunk = bytearray()
+def _read_again(entries: Sequence[Entry], headers: Sequence[bytes] | None) -> Iterator[bytes]:
+    """Yield a pack, with the headers of its entries if they are known. Raises ContentChanged."""
     try:
-        for part in _generate_parts(entries):
-            chunk += part
-            if len(chunk) >= CHUNK_BYTES:
-                yield bytes(chunk)
-                chunk.clear()
+        members = zip(entries, headers or map(_encode_header, entries), strict=True)
+        yield from _generate_chunks(members)
     except OSError as error:
         raise ContentChanged from error
-    if chunk:
-        yield bytes(chunk)
 
 
-def _generate_parts(
-    entries: Iterable[Entry], on_content: Callable[[bytes], None] = lambda _data: None
+def _generate_chunks(
+    members: Iterable[tuple[Entry, bytes]], on_content: Callable[[bytes], None] = lambda _data: None
 ) -> Iterator[bytes]:
-    for entry in entries:
-        yield _header_of(entry).tobuf()
+    """Yield the pack of some entries with their headers, in chunks that are worth a write each."""
+    parts: list[bytes] = []
+    size = 0
+    for entry, header in members:
+        parts.append(header)
         on_content(_describe_content(entry))
-        if entry.size:
-            for data in _read_file(entry):
-                on_content(data)
-                yield data
-            yield bytes(-entry.size % _BLOCK_BYTES)
-    yield _END_OF_ARCHIVE
+        for data in _read_file(entry):
+            on_content(data)
+            parts.append(data)
+            size += len(data)
+            if size >= CHUNK_BYTES:
+                yield b"".join(parts)
+                parts.clear()
+                size = 0
+        parts.append(bytes(-entry.size % _BLOCK_BYTES))
+    yield b"".join([*parts, _END_OF_ARCHIVE])
 
 
 def _describe_content(entry: Entry) -> bytes:
@@ -194,17 +198,25 @@ def _describe_content(entry: Entry) -> bytes:
 
 def _read_file(entry: Entry) -> Iterator[bytes]:
     """Yield as many bytes as the entry has, so that a growing log is the same for all readers."""
-    if entry.content:
+    if entry.content or not entry.size:
         yield entry.content
         return
     left = entry.size
-    with open(entry.path, "rb", buffering=0) as file:
+    with io.FileIO(entry.path) as file:
         while left:
             data = file.read(min(left, CHUNK_BYTES))
             if not data:
                 raise ContentChanged
             left -= len(data)
             yield data
+
+
+def _encode_header(entry: Entry) -> bytes:
+    import tarfile
+
+    header = _header_of(entry)
+    header.mtime, header.gname = split_mtime(entry.mtime_s)
+    return header.tobuf(tarfile.GNU_FORMAT)
 
 
 def _header_of(entry: Entry) -> tarfile.TarInfo:
@@ -237,7 +249,7 @@ def compress(entries: Iterable[Entry]) -> tuple[bytes, str]:
         tarfile.open(fileobj=packed, mode="w") as tar,
     ):
         for entry in map(Entry.refreshed, entries):
-            data = b"".join(_read_file(entry)) if entry.size else b""
+            data = b"".join(_read_file(entry))
             tar.addfile(_header_of(entry), io.BytesIO(data))
             content.update(_describe_content(entry) + data)
     return archive.getvalue(), content.hexdigest()
@@ -245,13 +257,15 @@ def compress(entries: Iterable[Entry]) -> tuple[bytes, str]:
 
 def _locate_note(entries: Sequence[Entry]) -> Path:
     """Return the path of the link whose target has the digests and the size of this pack."""
-    return locate_cache_entry("packs", ascii(entries))
+    return locate_cache_entry("packs", ascii([_FORMAT, *map(tuple, entries)]))
 
 
 def _recall(entries: Sequence[Entry]) -> Pack | None:
     try:
         sha256, size, content_digest = os.readlink(_locate_note(entries)).split()
-        return Pack(Upload(sha256, int(size), partial(_read_again, entries)), content_digest)
+        return Pack(
+            Upload(sha256, int(size), partial(_read_again, entries, headers=None)), content_digest
+        )
     except OSError, ValueError:
         return None
 

@@ -30,7 +30,7 @@ from trimast.jobs.environments.user_code import add_local_modules, add_user_pyth
 from trimast.jobs.request import JobRequest
 from trimast.jobs.script_files import find_copied_script
 from trimast.jobs.selection import Selection
-from trimast.jobs.shared_steps import run_once
+from trimast.jobs.shared_steps import ensure_sharing, run_once
 
 if TYPE_CHECKING:
     from trimast.jobs.environments.archives import Archive
@@ -112,6 +112,11 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
     Raises:
         BadDescription
     """
+    with ensure_sharing():  # Both the environment and the selection need the project's files.
+        return _make_plan(job, sources)
+
+
+def _make_plan(job: JobRequest, sources: Sources) -> Plan:
     if job.exclude and not job.files and sources.project is None:
         raise BadDescription(
             "exclude: applies to uploaded directories, so it needs --file or --project (`files` or"

@@ -5,7 +5,7 @@ import os
 import stat
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from pathlib import Path
@@ -18,8 +18,11 @@ from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
 from trimast.jobs.receipts import RECEIPT, REPLACED, Copy, read_receipt
 from trimast.jobs.selection import ANSWERS, Cause, Omission, Selection
+from trimast.jobs.shared_steps import run_once
 from trimast.model.units import MIB, format_mib
 
+ENTRIES_MAX: Final = 100_000
+"""The number of files that an agent extracts by default."""
 IMPLICIT_BYTES_MAX: Final = 256 * MIB
 IMPLICIT_ENTRIES_MAX: Final = 20_000
 """The limits of a project that the user has not named."""
@@ -109,15 +112,17 @@ class ProjectWalk:
         pending = deque([("", str(self.root), top)])
         while pending:
             prefix, directory, scope = pending.popleft()
-            children = sorted(os.scandir(directory), key=lambda child: child.name)
+            children = {child.name: child for child in os.scandir(directory)}
             if not children and _is_submodule(directory, self.root, scope.tracked):
                 yield Omission(directory, Cause.EMPTY_SUBMODULE)
-            if any(child.name == ".git" for child in children):
+            if ".git" in children:
                 scope = scope._replace(tracked=TrackedFiles(directory))
-            scope = scope._replace(rules=scope.rules.extended(directory))
-            scope = scope.with_receipt(directory)
-            for child in children:
-                name = prefix + child.name
+            if ".gitignore" in children:
+                scope = scope._replace(rules=scope.rules.extended(directory))
+            if RECEIPT in children:
+                scope = scope.with_receipt(directory)
+            for child_name, child in sorted(children.items()):
+                name = prefix + child_name
                 if not self._is_candidate(name, child):
                     continue
                 is_directory = child.is_dir(follow_symlinks=False)
@@ -128,7 +133,7 @@ class ProjectWalk:
                     yield found
                 if not isinstance(found, Entry):
                     continue
-                if found.is_directory:
+                if is_directory:
                     pending.append((f"{name}/", child.path, child_scope))
                 elif _is_lfs_pointer(found):
                     yield Omission(child.path, Cause.LFS_POINTER)
@@ -156,7 +161,7 @@ class ProjectWalk:
                 return False
         if child.name in (".git", "__pycache__", RECEIPT, REPLACED, ANSWERS):
             return False
-        if is_excluded(name, self.exclude):
+        if self.exclude and is_excluded(name, self.exclude):
             return False
         may_be_directory = child.is_symlink() or child.is_dir()
         return not (may_be_directory and is_cache(child.path))
@@ -184,12 +189,13 @@ class ProjectWalk:
             return None  # It was a temporary file.
         if entry.link:
             return self._confine_link(entry)
-        if not (entry.is_directory or stat.S_ISREG(entry.mode)):
+        is_directory = entry.is_directory
+        if not (is_directory or stat.S_ISREG(entry.mode)):
             return None
-        needed = os.R_OK | os.X_OK if entry.is_directory else os.R_OK
+        needed = os.R_OK | os.X_OK if is_directory else os.R_OK
         if self.skips_unreadable and not os.access(entry.path, needed):
             return Omission(entry.path, Cause.UNREADABLE)
-        if entry.is_directory:
+        if is_directory:
             return entry._replace(mtime_s=_DIRECTORY_MTIME_S, stamp=())
         return entry
 
@@ -201,6 +207,15 @@ class ProjectWalk:
         return entry._replace(link=os.path.relpath(target, os.path.dirname(entry.path)))
 
 
+def walk_project(
+    root: Path, exclude: Sequence[str], *, is_implicit: bool
+) -> tuple[Selection, bool]:
+    """Return a project's entries up to its limits, and whether those are all. Raises OSError."""
+    walk = ProjectWalk(root, tuple(exclude), skips_unreadable=is_implicit)
+    limits = (IMPLICIT_ENTRIES_MAX, IMPLICIT_BYTES_MAX) if is_implicit else (ENTRIES_MAX, math.inf)
+    return run_once(walk, lambda: walk.take(*limits))
+
+
 def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> Selection:
     """Return the entries of a project that the user has not named.
 
@@ -208,10 +223,9 @@ def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> S
         BadDescription: It is too large. An engine gets its Python files instead.
         OSError: It cannot be read.
     """
-    walk = ProjectWalk(root, exclude, skips_unreadable=True)
     problem = f"{root} is not the directory of one project"
     if can_be_project(root):
-        selection, is_complete = walk.take(IMPLICIT_ENTRIES_MAX, IMPLICIT_BYTES_MAX)
+        selection, is_complete = walk_project(root, exclude, is_implicit=True)
         if is_complete:
             return selection
         entries = selection.entries
@@ -225,7 +239,7 @@ def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> S
             f"project: {problem}; leave files out with .gitignore or --exclude PATTERN, send all "
             f"of them with --project {root}, or none with --project none"
         )
-    walk = replace(walk, wants_only_sources=True)
+    walk = ProjectWalk(root, exclude, skips_unreadable=True, wants_only_sources=True)
     selection, is_complete = walk.take(SOURCES_ENTRIES_MAX, SOURCES_BYTES_MAX)
     sent = "its *.py files" if is_complete else "the *.py files nearest to its top"
     warn_once(
@@ -249,7 +263,7 @@ def is_clutter(name: str) -> bool:
 
 def is_cache(directory: str) -> bool:
     """Return whether a directory is a cache, an environment or the output of setuptools."""
-    has_marker = any(os.path.exists(f"{directory}/{marker}") for marker in _CACHE_MARKERS)
+    has_marker = any(os.access(f"{directory}/{marker}", os.F_OK) for marker in _CACHE_MARKERS)
     return has_marker or _is_setuptools_output(directory)
 
 
@@ -281,13 +295,13 @@ def is_secret(path: str, *, is_directory: bool) -> bool:
     if name in _SECRET_NAMES or path.endswith(_SECRET_PATHS):
         return True
     if is_directory:
-        return all(os.path.exists(f"{path}/{file}") for file in _IDENTITY_FILES)
+        return all(os.access(f"{path}/{file}", os.F_OK) for file in _IDENTITY_FILES)
     stem = name.removesuffix(".json")
     return stem != name and (stem.startswith(_SECRET_JSON) or stem.endswith(_SECRET_JSON))
 
 
 def _has(directory: os.DirEntry[str], name: str) -> bool:
-    return os.path.exists(f"{directory.path}/{name}")
+    return os.access(f"{directory.path}/{name}", os.F_OK)
 
 
 def _is_submodule(directory: str, root: Path, tracked: TrackedFiles) -> bool:

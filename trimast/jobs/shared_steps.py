@@ -1,7 +1,7 @@
 """Lets jobs that are submitted together select, resolve and upload their common files once."""
 
 from collections.abc import Callable, Hashable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -16,6 +16,12 @@ def sharing_steps(results: dict[Hashable, Any]) -> Iterator[None]:
         yield
     finally:
         _results.reset(token)
+
+
+def ensure_sharing() -> AbstractContextManager[None]:
+    """Within the block, let `run_once` keep its results, also if there is only one job."""
+    results = _results.get()
+    return sharing_steps({} if results is None else results)
 
 
 def run_once[ResultT](key: Hashable, step: Callable[[], ResultT]) -> ResultT:

@@ -12,6 +12,7 @@ import ctypes
 import errno
 import os
 import stat
+import struct
 from collections.abc import Container, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
@@ -30,14 +31,8 @@ _UNSUPPORTED_ERRNOS: Final = {errno.ENOSYS, errno.EPERM, errno.E2BIG, errno.EINV
 """The errors of kernels and seccomp filters that do not support `openat2`."""
 
 _libc: Final = ctypes.CDLL(None, use_errno=True)
-
-
-class _OpenHow(ctypes.Structure):
-    _fields_ = (
-        ("flags", ctypes.c_uint64),
-        ("mode", ctypes.c_uint64),
-        ("resolve", ctypes.c_uint64),
-    )
+_OPEN_HOW: Final = struct.Struct("=QQQ")
+"""The flags, the mode and the rules of resolution, as in `struct open_how`."""
 
 
 def parts_of(path: str) -> list[str]:
@@ -200,10 +195,8 @@ def open_step_by_step(root: int, parts: list[str], flags: int, mode: int) -> int
 def _openat2(root: int, path: str, flags: int, mode: int) -> int:
     if not flags & os.O_CREAT:
         mode = 0  # Unlike `open`, `openat2` rejects a mode that it has no use for.
-    how = _OpenHow(flags, mode, _BENEATH | _NO_SYMLINKS | _NO_MAGICLINKS)
-    file: int = _libc.syscall(
-        _OPENAT2, root, os.fsencode(path), ctypes.byref(how), ctypes.sizeof(how)
-    )
+    how = _OPEN_HOW.pack(flags, mode, _BENEATH | _NO_SYMLINKS | _NO_MAGICLINKS)
+    file: int = _libc.syscall(_OPENAT2, root, os.fsencode(path), how, _OPEN_HOW.size)
     if file < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), path)

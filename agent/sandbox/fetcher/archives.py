@@ -21,6 +21,7 @@ from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
 from trimast.model.command import ArchiveKind
+from trimast.model.jobs.pack_times import join_mtime
 from trimast.model.units import MIB
 from trimast.process.durable_files import write_all
 
@@ -264,6 +265,7 @@ def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Bud
     with tarfile.open(fileobj=bounded, mode="r:", tarinfo=_StrictTarInfo) as archive:
         for member in _members(archive, bounded):
             budget.entry(tree)
+            mtime_s = join_mtime(member.mtime, member.gname)
             if member.isreg():
                 _refuse_special(member.name, member.mode)
                 _write(
@@ -272,14 +274,14 @@ def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Bud
                     mode=member.mode,
                     chunks=_read_member(archive, member, file),
                     budget=budget,
-                    mtime_s=member.mtime,
+                    mtime_s=mtime_s,
                 )
             elif member.isdir() or member.type == _GNU_INCREMENTAL_DIRECTORY:
                 tree.directory(member.name, member.mode)
                 if tree.is_bundle:
                     directory_chars += len(member.name)
                     budget.require_small(directory_chars <= SMALL_HEADER_BYTES_MAX)
-                    directories.append((member.name, member.mtime))
+                    directories.append((member.name, mtime_s))
             elif member.issym():
                 tree.symlink(member.name, member.linkname)
             elif member.islnk():

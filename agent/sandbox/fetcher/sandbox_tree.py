@@ -59,17 +59,26 @@ class SandboxTree:
 
         Raises FetchFailed, OSError.
         """
+        path = "/".join(_split(path))
+        self._record(path)
+        try:
+            file = open_beneath(self._root, path, _NEW, 0o600)
+        except OSError:  # Most files are new, and in a directory that exists.
+            self._make_room(path)
+            file = open_beneath(self._root, path, _NEW, 0o600)
+        try:
+            self._chown(file)
+            os.fchmod(file, self._restrict(mode, stat.S_IRUSR | stat.S_IWUSR))
+        except OSError:
+            os.close(file)
+            raise
+        return file
+
+    def _make_room(self, path: str) -> None:
+        """Create the parents of a path, and remove the file that is there."""
         parent, name = self._open_parent(path)
         try:
-            self._record(path)
-            file = _create_file(parent, name)
-            try:
-                self._chown(file)
-                os.fchmod(file, self._restrict(mode, stat.S_IRUSR | stat.S_IWUSR))
-            except OSError:
-                os.close(file)
-                raise
-            return file
+            _remove(parent, name)
         finally:
             os.close(parent)
 
@@ -147,16 +156,7 @@ class SandboxTree:
 
     def _open_parent(self, path: str) -> tuple[int, str]:
         """Open or create the parent directory, and return it with the path's last component."""
-        if path.startswith("/"):
-            raise FetchFailed(f"{path[:200]!r} is an absolute path")
-        try:
-            parts = parts_of(path)
-        except OSError:
-            raise FetchFailed(f"{path[:200]!r} escapes the sandbox") from None
-        if not parts or len(parts) > DEPTH_MAX:
-            raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
-        if is_output_name(parts[0]):
-            raise FetchFailed(f"{path!r} is reserved for the output of the task")
+        parts = _split(path)
         return self.open_or_create_directory("/".join(parts[:-1])), parts[-1]
 
     def open_or_create_directory(self, path: str) -> int:
@@ -201,11 +201,19 @@ class SandboxTree:
         self.created.add(path)
 
 
-def _create_file(parent: int, name: str) -> int:
-    with contextlib.suppress(FileExistsError):  # Few archives replace a file.
-        return os.open(name, _NEW, 0o600, dir_fd=parent)
-    _remove(parent, name)
-    return os.open(name, _NEW, 0o600, dir_fd=parent)
+def _split(path: str) -> list[str]:
+    """Return the components of the path of a new file or link. Raises FetchFailed."""
+    if path.startswith("/"):
+        raise FetchFailed(f"{path[:200]!r} is an absolute path")
+    try:
+        parts = parts_of(path)
+    except OSError:
+        raise FetchFailed(f"{path[:200]!r} escapes the sandbox") from None
+    if not parts or len(parts) > DEPTH_MAX:
+        raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
+    if is_output_name(parts[0]):
+        raise FetchFailed(f"{path!r} is reserved for the output of the task")
+    return parts
 
 
 def _remove(parent: int, name: str) -> None:

@@ -49,7 +49,7 @@ def add_local_modules(job: JobRequest) -> JobRequest:
 
     modules = follow_imports(Path.cwd(), _list_command_imports(job))
     for script in scripts:
-        modules += follow_imports(script.parent, read_imports([script]))
+        modules += follow_imports(script.parent, read_imports([str(script)]))
     return job._replace(files=[*job.files, *map(str, modules)])
 
 
@@ -146,12 +146,15 @@ def _list_modules(job: JobRequest, sources: Sources) -> set[str]:
 
 
 def _list_file_imports(job: JobRequest, sources: Sources) -> set[str]:
-    from trimast.jobs.environments.imports import list_files, read_imports
+    from trimast.jobs.environments.imports import list_files, list_project_files, read_imports
 
     files = []
-    for path in filter(None, [sources.project, *map(Path, job.files)]):
-        files += list_files(path.absolute(), job.exclusions) if path.is_dir() else [path]
-    code = [file for file in files if file.name != SETUP_SCRIPT]  # Only a build runs that.
+    if sources.project is not None and sources.project.is_dir():
+        files = list_project_files(sources.project, job.exclusions, is_implicit=not job.has_project)
+    for path in map(os.path.abspath, job.files):
+        files += list_files(Path(path), job.exclusions) if os.path.isdir(path) else [path]
+    # Only a build runs the setup script.
+    code = [file for file in files if not file.endswith(f"/{SETUP_SCRIPT}")]
     return set(read_imports(code))
 
 
