@@ -14,7 +14,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.tasks.task import OverDisk, Phase
 from trimast.agent.disk import policy
-from trimast.agent.disk.finished import FinishedSandbox, FinishedSandboxes
+from trimast.agent.disk.finished import SHELVED_MAX, FinishedSandbox, FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED, read_disk
 from trimast.agent.disk.jobs import Job
 from trimast.agent.disk.policy import Action, Delete, Kind, Limits, Refuse, Row, Stop, StopCause
@@ -34,7 +34,7 @@ log = structlog.get_logger()
 POLL_S: Final = 0.1
 """The interval between readings of the free space while tasks run. A reading walks no files."""
 ROUND_MS: Final = 1_000
-ROWS_PER_MS: Final = 2
+MS_PER_ROW: Final = 1
 """While the disk has room, rounds pause for longer if the table is large."""
 CHANGE_PARTS: Final = 16
 """All trees are walked at once when the free space has changed by its size divided by this."""
@@ -217,8 +217,8 @@ class DiskController:
         has_more = deletions and (decision.is_short or len(deletions) == policy.BATCH_MAX)
         if has_become_short or has_more:
             pause_ms = int(POLL_S * 1000)
-        elif not decision.is_short:
-            pause_ms = max(pause_ms, decision.row_count // ROWS_PER_MS)
+        elif not decision.is_short and len(decision.surplus) < SHELVED_MAX:
+            pause_ms = max(pause_ms, decision.row_count * MS_PER_ROW)
         self._due_ms = monotonic_ms() + min(pause_ms, self._every_ms)
         self._rounds.inc()
         return bool(deletions)

@@ -247,7 +247,7 @@ class FinishedSandboxes:
                 key=record,
                 owner=record.owner,
                 kind=_classify(sandbox) if visit is None else Kind.PINNED,
-                size=sandbox.size.minus(scratch),
+                size=sandbox.size.minus(scratch) if any(scratch) else sandbox.size,
                 age_ms=age_ms,
                 is_needed=sandbox.is_needed,
                 is_unfetched=sandbox.is_unfetched,

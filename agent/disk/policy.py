@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, IntEnum, StrEnum, auto
 from itertools import islice, takewhile
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -195,9 +196,9 @@ def find_thresholds(free: Size, rows: Sequence[Row], limits: Limits) -> list[Thr
     programs have filled to 90 % still works.
     """
     thresholds: list[Thresholds] = []
+    rooms = free.plus(sum_sizes(map(attrgetter("size"), rows)))
     for unit, reserve in enumerate(limits.reserve):
-        room = free[unit] + sum(row.size[unit] for row in rows)
-        room = min(room, limits.capacity[unit], ROOM_BYTES_MAX)
+        room = min(rooms[unit], limits.capacity[unit], ROOM_BYTES_MAX)
         delete = max(int(limits.headroom * room), 4 * reserve)
         stop = 0
         if reserve:

@@ -13,7 +13,7 @@ import signal
 import socket
 import struct
 from collections.abc import Iterator, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from trimast.agent.launcher import trampoline
@@ -98,7 +98,7 @@ class Spawner:
                 Step("fcntl", (trampoline.CHANNEL, fcntl.F_SETFD, fcntl.FD_CLOEXEC)),
                 *(step for path in cgroup_files for step in _write_file(path, b"0")),
                 *self._list_limits(order, resets_oom_score=resets_oom_score),
-                *_drop_privileges(restrictions, order.user),
+                *_list_privilege_steps(restrictions, order.user),
                 *_run_program(order),
             ]
         except ValueError, struct.error:
@@ -162,6 +162,11 @@ def _write_file(path: str, data: bytes, on_error: OnError = OnError.ABORT) -> It
 
 def _set_limit(number: int, soft: int, hard: int, on_error: OnError = OnError.ABORT) -> Step:
     return Step("prlimit64", (0, number, struct.pack("2q", soft, hard)), on_error)
+
+
+@lru_cache(64)  # These are most of the steps, and the same for all tasks of a job.
+def _list_privilege_steps(restrictions: Restrictions, user: User | None) -> tuple[Step, ...]:
+    return tuple(_drop_privileges(restrictions, user))
 
 
 def _drop_privileges(restrictions: Restrictions, user: User | None) -> Iterator[Step]:

@@ -13,7 +13,7 @@ from trimast.agent.core.users import CLIENT
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime.command_line import CannotStart, User
 from trimast.agent.runtime.uids import UIDS_FILE_NAME, has_account, read_uids
-from trimast.agent.sandbox.contents import Note
+from trimast.agent.sandbox.contents import Note, write_note
 from trimast.auth.identity_directory import write_private
 from trimast.model.accounts import UnixAccount, choose_uid, is_login_account
 from trimast.model.identity import is_name
@@ -107,7 +107,7 @@ def choose_name(user: str, uid: int) -> str:
     """Return the Unix name for an assigned uid, which hides no account of the machine."""
     if not is_name(user):  # It is a role, or the principal of a framework.
         return f"trimast-{uid}"
-    is_taken = f"\n{user}:".encode() in b"\n" + _PASSWD.read_bytes()
+    is_taken = f"\n{user}:".encode() in b"\n" + _read_passwd()
     if is_taken:
         return f"trimast-{user}"
     return user
@@ -123,7 +123,12 @@ def format_passwd_entry(user: User, home: str) -> str:
 def write_passwd(sandbox: Path, user: User) -> str:
     """Write a task's /etc/passwd next to its sandbox, and return the path. Raises OSError."""
     entry = format_passwd_entry(user, str(sandbox))
-    path = Path(f"{sandbox}{Note.PASSWD}")
-    path.write_bytes(_PASSWD.read_bytes().rstrip(b"\n") + f"\n{entry}\n".encode())
-    path.chmod(0o644)
-    return str(path)
+    write_note(sandbox, Note.PASSWD, _read_passwd() + f"\n{entry}\n".encode())
+    path = f"{sandbox}{Note.PASSWD}"
+    os.chmod(path, 0o644)
+    return path
+
+
+def _read_passwd() -> bytes:
+    with open(_PASSWD, "rb", buffering=0) as file:
+        return file.read().rstrip(b"\n")

@@ -5,9 +5,12 @@ import errno
 import os
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from trimast.agent.checkpoints.archive import CheckpointLost
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
@@ -26,7 +29,7 @@ from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
-from trimast.agent.sandbox.contents import delete_partial_input, record_input
+from trimast.agent.sandbox.contents import delete_partial_input, is_silent, record_input
 from trimast.agent.sandbox.error_line import choose_error_line
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.job_inputs import classify_store_error
@@ -412,10 +415,13 @@ def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[
     if report.launch.key.framework_id != JOBS:
         return NO_SUMMARY, ""
     has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
-    line = "" if has_succeeded else read_error_line("stderr")
     totals = report.totals
-    calls = read_call_counts(sandbox)
-    summary = RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
+    summary = RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms)
+    with suppress(OSError):
+        if has_succeeded and is_silent(sandbox):
+            return replace(summary, is_silent=True), ""
+    line = "" if has_succeeded else read_error_line("stderr")
+    summary = replace(summary, last_error_line=line, calls=read_call_counts(sandbox))
     if has_succeeded or line:
         return summary, ""
     return summary, read_error_line("stdout")

@@ -19,10 +19,10 @@ from msgspec import DecodeError, json
 
 from trimast.agent.migrations import BOUNDS_FILE
 from trimast.agent.sandbox.contents import (
-    TMP,
     Checksum,
     ChecksumKind,
     Note,
+    is_silent,
     read_checksum,
     sync_results,
 )
@@ -31,7 +31,6 @@ from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.sandboxes import is_of_job
 from trimast.agent.sandbox.shelf import Shelf, is_shelved
 from trimast.model.value import Value
-from trimast.output.protocol import STREAMS
 from trimast.process.durable_files import replace_file
 
 DAMAGED: Final = "its machine has restarted, and the files had not reached the disk"
@@ -144,7 +143,7 @@ class Checksums:
                 checksum = Checksum(
                     ChecksumKind.EXEMPT
                 )  # Its files are no results, and may be huge.
-            elif _is_silent(sandbox):
+            elif is_silent(sandbox):
                 checksum = Checksum(ChecksumKind.SILENT)
             elif digits := self._compute(sandbox, ChecksumKind.CONTENTS, self._content_bytes_max):
                 checksum = Checksum(ChecksumKind.CONTENTS, digits)
@@ -219,12 +218,3 @@ class Checksums:
                 for chunk in contents:
                     checksum = crc32(chunk, checksum)
         return f"{checksum:08x}"
-
-
-def _is_silent(sandbox: Path) -> bool:
-    """Return whether a sandbox has only empty streams, which is the cheapest case to find."""
-    with os.scandir(sandbox) as entries:
-        for entry in entries:
-            if entry.name != TMP and (entry.name not in STREAMS or os.lstat(entry).st_size):
-                return False
-    return True

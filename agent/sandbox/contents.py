@@ -11,7 +11,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum, StrEnum, auto
-from functools import reduce
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -35,6 +35,8 @@ from trimast.model.jobs.sandbox_paths import (
     list_result_paths,
 )
 from trimast.model.units import STAT_BLOCK_BYTES
+from trimast.output.protocol import STREAMS
+from trimast.process.durable_files import write_all
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
 from trimast.process.user_paths import open_beneath
 
@@ -143,14 +145,14 @@ class Size(NamedTuple):
 
 
 def sum_sizes(sizes: Iterable[Size]) -> Size:
-    return reduce(Size.plus, sizes, Size())
+    return Size(*map(sum, zip(*sizes, strict=True)))
 
 
 def sum_by_user(sizes: Iterable[tuple[str, Size]]) -> dict[str, Size]:
-    totals: dict[str, Size] = {}
+    by_user = defaultdict[str, list[Size]](list)
     for user, size in sizes:
-        totals[user] = totals.get(user, Size()).plus(size)
-    return totals
+        by_user[user].append(size)
+    return {user: sum_sizes(own) for user, own in by_user.items()}
 
 
 class EntryUsage(Struct):
@@ -400,12 +402,14 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the sandbox unmeasurable.
     """
-    contents = Contents.load(sandbox)
+    load_contents = cache(partial(Contents.load, sandbox))  # Many sandboxes have only streams.
     # Two parent directories, a link and the notes are deleted with the sandbox.
     total = Size(3 * os.lstat(sandbox).st_blocks * STAT_BLOCK_BYTES, 4)
-    for note in Note:
-        with suppress(FileNotFoundError):
-            total = total.plus(Size(os.lstat(f"{sandbox}{note}").st_blocks * STAT_BLOCK_BYTES, 1))
+    runs, _, fence = str(sandbox).rpartition("/")
+    for name in os.listdir(runs):
+        if name.startswith(f"{fence}."):
+            with suppress(FileNotFoundError):
+                total = total.plus(Size(os.lstat(f"{runs}/{name}").st_blocks * STAT_BLOCK_BYTES, 1))
     other = Size()
     for entry in walk_tree(sandbox, on_error=skip_forbidden):
         _, _, path, info = entry
@@ -415,7 +419,9 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
             size_bytes //= info.st_nlink or 1  # The hard links of a file share its blocks.
         size = Size(size_bytes, 1)
         total = total.plus(size)
-        if not is_directory and contents.kind_of(path, info) is not FileKind.RESULT:
+        if is_directory or path in STREAMS:
+            continue
+        if load_contents().kind_of(path, info) is not FileKind.RESULT:
             other = other.plus(size)
     return total, other
 
@@ -448,6 +454,15 @@ def measure_entries(directory: Path) -> dict[Path, EntryUsage]:
     return {directory / name: entry for name, entry in entries.items()}
 
 
+def is_silent(sandbox: str | Path) -> bool:
+    """Return whether a sandbox has nothing but empty streams and `TMP`. Raises OSError."""
+    with os.scandir(sandbox) as entries:
+        for entry in entries:
+            if entry.name != TMP and (entry.name not in STREAMS or os.lstat(entry).st_size):
+                return False
+    return True
+
+
 def sync_results(sandbox: Path) -> None:
     """Write the contents of all results to the disk. Raises OSError."""
     contents = Contents.load(sandbox)
@@ -465,14 +480,17 @@ def sync_results(sandbox: Path) -> None:
 def write_note(sandbox: Path, note: Note, data: bytes) -> None:
     """Write a note next to a sandbox. Raises OSError."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-    with open(os.open(f"{sandbox}{note}", flags, 0o600), "wb") as file:
-        file.write(data)
+    file = os.open(f"{sandbox}{note}", flags, 0o600)
+    try:
+        write_all(file, data)
+    finally:
+        os.close(file)
 
 
 def read_note[T](sandbox: Path, note: Note, kind: type[T]) -> T | None:
     """Return a note, or None if it is missing or a power failure has truncated it."""
     try:
-        with open(f"{sandbox}{note}", "rb") as file:
+        with open(f"{sandbox}{note}", "rb", buffering=0) as file:
             return msgpack.decode(file.read(), type=kind)
     except FileNotFoundError, DecodeError:
         return None

@@ -62,7 +62,7 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
-        sandbox/fetcher/sandbox_tree:_create_file sandbox/fetcher/sandbox_tree:symlink
+        sandbox/fetcher/sandbox_tree:symlink
         results/copy_writer:_write_file checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,
     "It runs as the user of the task.": """

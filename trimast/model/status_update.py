@@ -118,6 +118,7 @@ class RunSummary(Value):
         last_error_line: The line of stderr that describes the failure, if the task has failed.
             After a success, or without such a line, it can be a warning of the agent.
         checkpoint: What became of its checkpoint directory, or None if that was not taken.
+        is_silent: Whether it has succeeded, and has left neither output nor a file.
     """
 
     run_ms: int = 0
@@ -127,6 +128,7 @@ class RunSummary(Value):
     upload: Upload = Upload.NONE
     calls: CallCounts = NO_CALLS
     checkpoint: TakenCheckpoint | None = None
+    is_silent: bool = False
 
 
 NO_SUMMARY: Final = RunSummary()

@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
@@ -52,8 +53,7 @@ _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class MasterRow:
+class MasterRow(Struct, frozen=True):
     """One member of the quorum, or a spare.
 
     Attributes:
@@ -75,15 +75,13 @@ class MasterRow:
     untrusted: bool
 
 
-@dataclass(frozen=True, slots=True)
-class CertificateExpiry:
+class CertificateExpiry(Struct, frozen=True):
     name: str
     expires_at_ms: int
     is_authority: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Diagnosis:
+class Diagnosis(Struct, frozen=True):
     """The health of a cluster.
 
     Attributes:

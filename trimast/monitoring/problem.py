@@ -1,15 +1,15 @@
 """A problem that `trimast status` reports."""
 
 from collections.abc import Iterator, Sized
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 NAMED_MAX: Final = 3
 """How many agents or jobs with the same problem are named, so that the output fits on a screen."""
 
 
-@dataclass(frozen=True, slots=True)
-class Problem:
+class Problem(Struct, frozen=True):
     """Something that is wrong with a cluster.
 
     Attributes:

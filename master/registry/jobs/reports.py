@@ -83,7 +83,8 @@ class UpdateInstanceStatuses(JobCommand):
             taken.append(update)
             record_health(state, task, update)
             note_written(state, task, update.state)
-            if self.expects_copies and update.state is TaskState.FINISHED:
+            has_results = update.state is TaskState.FINISHED and not _is_empty(state, update)
+            if self.expects_copies and has_results:
                 _await_copies(state, task, commit.at_ms)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)
@@ -130,6 +131,12 @@ class UpdateInstanceStatuses(JobCommand):
     @property
     def since(self) -> int:
         return Rule.KEEP_RESULTS if self.expects_copies else self.SINCE
+
+
+def _is_empty(state: RegistryState, update: StatusUpdate) -> bool:
+    """Return whether the agent has found that a task has left nothing that needs a holder."""
+    summary = update.summary or NO_SUMMARY
+    return summary.is_silent and state.follows(Rule.KEEP_RESULTS)
 
 
 def _await_copies(state: RegistryState, task: TaskRecord, at_ms: int) -> None:
@@ -237,6 +244,8 @@ def _finish_attempt(
         message = "it has requeued itself"
         record = replace(record, reason=EndReason.REQUEUED, exit_code=None, message=message)
         finished = replace(finished, reason=record.reason)
+    if job.has_results and record.is_only_on_agents and _is_empty(state, update):
+        record = replace(record, changed_holders=())
     if record.last_error_line and record.is_success:
         state.jobs.attempts.keep_warning(name, record.last_error_line)
     summary = update.summary or NO_SUMMARY

@@ -156,11 +156,13 @@ class StatusUpdate(_message.Message):
         UPLOAD_FIELD_NUMBER: _builtins.int
         CALLS_FIELD_NUMBER: _builtins.int
         CHECKPOINT_FIELD_NUMBER: _builtins.int
+        IS_SILENT_FIELD_NUMBER: _builtins.int
         run_ms: _builtins.int
         peak_memory_bytes: _builtins.int
         cpu_ms: _builtins.int
         last_error_line: _builtins.str
         upload: _builtins.str
+        is_silent: _builtins.bool
         @_builtins.property
         def calls(self) -> Global___StatusUpdate.CallCounts: ...
         @_builtins.property
@@ -175,10 +177,11 @@ class StatusUpdate(_message.Message):
             upload: _builtins.str = ...,
             calls: Global___StatusUpdate.CallCounts | None = ...,
             checkpoint: Global___StatusUpdate.TakenCheckpoint | None = ...,
+            is_silent: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "checkpoint", b"checkpoint"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "checkpoint", b"checkpoint", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "checkpoint", b"checkpoint", "cpu_ms", b"cpu_ms", "is_silent", b"is_silent", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -24,3 +24,10 @@ def test_imports_accept_the_bytecode_of_an_earlier_build(tmp_path: Path) -> None
     entry.write_bytes(marshal.dumps(compile(probe, "elsewhere", "exec")))
     assert build("second", "print(1)") == f"{tmp_path}/second/module.py\n"
     assert build("third", "print(2)") == "2\n"
+
+
+def test_the_tests_of_packages_are_left_out(tmp_path: Path) -> None:
+    write_files(tmp_path / "root", {"numbers/tests/test_sum.py": "", "numbers/testing/sum.py": ""})
+    assert compile_bytecode.list_modules(str(tmp_path)) == [
+        f"{tmp_path}/root/numbers/testing/sum.py"
+    ]

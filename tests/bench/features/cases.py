@@ -150,6 +150,12 @@ def _submit_waiting(station: Station, interface: Interface, size: int) -> tuple[
     return label, station.python(code).took_s
 
 
+def report_usage(station: Station, interface: Interface, size: int) -> _Rounds:
+    inputs.run_jobs(station, size)
+    while True:
+        yield _use(station, interface, _USAGE, ""), time_request(station, interface)
+
+
 def grant(station: Station, _interface: Interface, size: int) -> _Rounds:
     admin = Station(station.cluster, "admin")
     while True:
@@ -210,7 +216,7 @@ _SHOW: Final = ("job show {}", "Job('{}').progress", "/v1/jobs/{}")
 _ATTEMPTS: Final = ("job attempts {}", "Job('{}').attempts", "/v1/jobs/{}/attempts")
 _LIST: Final = ("jobs --label batch={}", "list_jobs()", "/v1/jobs?label=batch={}")
 _STATUS: Final = ("status", "", "/v1/status/cluster")
-_USAGE: Final = ("usage --by job", "", "/v1/usage?by=job")
+_USAGE: Final = ("usage --by job", "", "/v1/usage?by=job&limit=1000")
 
 CASES: Final = {
     "array": Case(array, _ALL, (1, 2_000), "instances", "HyperQueue or xargs", 1),
@@ -233,7 +239,7 @@ CASES: Final = {
     "batch": Case(submit_batch, _CLIENTS, (1, 2_000), "jobs", "one request"),
     "list": Case(partial(with_queue, _LIST), _ALL, (10, 2_000), "jobs", "one request"),
     "status": Case(partial(with_queue, _STATUS), (CLI, HTTP), (10, 2_000), "jobs", "one request"),
-    "usage": Case(partial(query, _USAGE), (CLI, HTTP), *_INSTANCES, "one request"),
+    "usage": Case(report_usage, (CLI, HTTP), (450, 4_500), "rows", "one request"),
     "grants": Case(grant, (HTTP,), (150, 1_500), "users", "as many requests"),
     "backup": Case(back_up, (CLI, HTTP), *_INSTANCES, "pipe"),
     "environment": Case(first_start, _CLIENTS, (1, 2), "packages", "uv", 3.2),

@@ -62,6 +62,13 @@ def run_with_log(station: Station, lines: int) -> Results:
     return _run(station, f"seq -f 'step %.0f: the loss is small, and all is well' {lines}")
 
 
+@cache
+def run_jobs(station: Station, count: int) -> None:
+    """Make sure that this many jobs with different names have run."""
+    jobs = f"(dict(name=f'row{{n}}', command=['true'], cpus=0.25) for n in range({count}))"
+    station.python(f"from trimast.jobs import wait_all; wait_all(submit_all({jobs}))")
+
+
 def _run(station: Station, script: str, **fields: float) -> Results:
     name, _ = station.submit(Interface.HTTP, command=["sh", "-c", script], **fields)
     directory = station.new_directory()

@@ -3,6 +3,7 @@
 import io
 import os
 import subprocess
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 
@@ -10,11 +11,18 @@ import pytest
 
 from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.upload_sink import UploadSink
+from trimast.agent.sandbox.fetcher.archives import unpack
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchRules
+from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.jobs import packs, progress, project_files
 from trimast.jobs.bundle import select_files
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.sources import choose_for_command
+from trimast.jobs.plan import make_plan
 from trimast.jobs.project import find_project_root
 from trimast.jobs.request import parse_job
+from trimast.model.command import ArchiveKind
 
 
 @pytest.fixture(autouse=True)
@@ -149,6 +157,34 @@ def test_the_number_of_packs_is_bounded() -> None:
     divided = packs.divide(entries)
     assert len(divided) == 128
     assert sorted(entry for pack in divided for entry in pack) == sorted(entries)
+
+
+@pytest.mark.parametrize("mtime_s", [1_800_000_000.25, 1_800_000_000.0, 0.5, -1.5, 2.0**33 + 0.75])
+def test_a_pack_keeps_names_and_fractions_of_times(root: Path, mtime_s: float) -> None:
+    names = ["plain", "日本語", "long" * 60]
+    write(" ".join(names))
+    for name in names:
+        os.utime(name, (mtime_s, mtime_s))
+    entries = [packs.Entry.from_stat(name, name, os.stat(name)) for name in names]
+    pack = packs.prepare_pack(entries, lambda _size: None, may_recall=False)
+    archive = root.parent / "pack.tar"
+    archive.write_bytes(b"".join(pack.upload.read()))
+    sandbox = root.parent / "sandbox"
+    sandbox.mkdir()
+    with archive.open("rb") as file, closing(SandboxTree(sandbox, None)) as tree:
+        unpack(file.fileno(), ArchiveKind.TAR, "pack", tree, rules=FetchRules(), stop=StopFlag())
+    unpacked = {path.name: path.stat().st_mtime for path in sandbox.iterdir()}
+    assert unpacked == dict.fromkeys(names, mtime_s)
+
+
+def test_a_submission_walks_its_project_once(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write("main.py")
+    listed = []
+    scandir = os.scandir
+    monkeypatch.setattr(os, "scandir", lambda path: listed.append(path) or scandir(path))
+    job = parse_job({"project": str(root), "command": ["true"]}, is_local=False)
+    make_plan(job, choose_for_command(job))
+    assert listed.count(str(root)) == 1
 
 
 def test_only_a_changed_file_is_read_again(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,9 @@ which cannot begin with a dot.
 
 def split_mtime(mtime_s: float) -> tuple[int, str]:
     """Return the values of the fields for the time and for the name of the group."""
-    seconds, fraction = divmod(round(mtime_s * 10**9), 10**9)
-    return seconds, f".{fraction:09}"
+    seconds, fraction = divmod(mtime_s, 1)
+    nanoseconds = min(round(fraction * 10**9), 10**9 - 1)
+    return int(seconds), f".{nanoseconds:09}"
 
 
 def join_mtime(seconds: float, group: str) -> float:

@@ -10,7 +10,10 @@ from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.records import Drain
 from trimast.master.registry.results.eviction import EvictJobs
 from trimast.master.views.cluster.results import count_awaited_results, count_needed_only_on
+from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.scarcity import Cause
+from trimast.model.status_update import RunSummary
+from trimast.model.task_lifecycle import TaskState
 
 ON_A1 = ["hostname=a1"]
 
@@ -34,6 +37,16 @@ def test_a_job_waits_for_its_copies_but_its_instances_do_not(cluster):
     assert (cluster.state(), cluster.holders(), cluster.cause()) == ("done", {"a1+a2"}, None)
     assert sum(len(order.results) for order in orders) == 600
     assert len(orders) < 10
+
+
+def test_only_instances_that_have_written_something_are_copied(cluster):
+    cluster.join("a2")
+    cluster.submit(count=2, constraints=ON_A1)
+    silent = cluster.ended(TaskId("job.0.0"), TaskState.FINISHED, AgentId("a1"))
+    cluster.report_from(AgentId("a1"), replace(silent, summary=RunSummary(is_silent=True)))
+    cluster.end("job.1.0")
+    assert [result.number for order in cluster.copy() for result in order.results] == [1]
+    assert (cluster.state(), cluster.holders(), cluster.cause()) == ("done", {"a1+a2"}, None)
 
 
 def test_a_single_agent_finishes_at_once_and_the_copy_follows(cluster):
