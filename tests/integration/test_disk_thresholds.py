@@ -11,7 +11,7 @@ from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import needs_file_system
 from trimast.model.units import MIB
 
-pytestmark = [needs_file_system("ext4"), pytest.mark.timeout(900)]
+pytestmark = [needs_file_system("ext4"), pytest.mark.timeout(600)]
 
 WRITER: Final = """
 import os, sys, time
@@ -126,18 +126,15 @@ def test_the_agent_frees_what_it_can_when_another_program_fills_the_disk(disk_mi
 
 
 @pytest.mark.long
-def test_twelve_slow_writers_do_not_keep_a_disk_full() -> None:
-    with start_scene("ext4", disk_mib=512, has_default_limits=True) as scene:
+def test_twelve_slow_writers_do_not_fill_a_disk() -> None:
+    with start_scene("ext4", disk_mib=256, has_default_limits=True) as scene:
         writer = "while :; do head -c 100K /dev/zero >> data; sleep 0.25; done"
         name = scene.submit(GREEDY, writer, "--count", "12", "--retries", "0")
 
-        def has_stopped_one() -> bool:
-            return "out_of_disk" in scene.cluster.run(
-                "job", "attempts", name, "--json", user=GREEDY
-            )
+        def has_stopped_several() -> bool:
+            assert scene.read_free() > 0
+            return scene.show(GREEDY, name)["job"]["failed"] >= 3
 
-        assert eventually(has_stopped_one, within_s=400, every_s=1)
-        assert "disk was nearly full" in scene.cluster.run("job", "show", name, user=GREEDY)
-        # Nobody cancels the others.
-        assert eventually(lambda: scene.has_finished(GREEDY, name), within_s=400, every_s=1)
+        assert eventually(has_stopped_several, within_s=200)
+        assert "had grown most" in scene.cluster.run("job", "attempts", name, user=GREEDY)
         scene.finish(MODEST, "echo it works")
