@@ -137,4 +137,3 @@ def test_twelve_slow_writers_do_not_fill_a_disk() -> None:
 
         assert eventually(has_stopped_several, within_s=200)
         assert "had grown most" in scene.cluster.run("job", "attempts", name, user=GREEDY)
-        scene.finish(MODEST, "echo it works")
