@@ -8,8 +8,9 @@ size is checked. All functions block.
 import errno
 import os
 import threading
+from collections import deque
 from collections.abc import Generator, Iterable, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -147,15 +148,17 @@ def _check_file(
 
 def matches_digests(sandbox: Path, rotation: threading.Lock, *, reads_contents: bool) -> bool:
     """Return whether a sandbox has digests, and all files that they name."""
-    with suppress(OSError):
+    query = FileQuery("*", is_listing=not reads_contents)
+    try:
         digests = read_digests(sandbox)
-        if digests is not None:
-            query = FileQuery("*", is_listing=not reads_contents)
-            for _, contents in read_checked(sandbox, digests, query, rotation):
-                for _ in contents if reads_contents else ():
-                    pass
-            return True
-    return False
+        if digests is None:
+            return False
+        for _, contents in read_checked(sandbox, digests, query, rotation):
+            if reads_contents:
+                deque(contents, maxlen=0)  # Reading them computes their checksum.
+    except OSError:
+        return False
+    return True
 
 
 def validate_copied(sandbox: Path, digests: Digests, pattern: str) -> str | None:

@@ -227,7 +227,8 @@ class JobQueue:
         before = self.usage.replace(job, use)
         if self.ordering is QueuePolicy.SHARE:
             uses = filter(None, (before, use))
-            for role, owner in {(role, each.owner): None for each in uses for role, _ in each.held}:
+            payers = ((role, each.owner) for each in uses for role, _ in each.held)
+            for role, owner in dict.fromkeys(payers):
                 self._move_user(role, owner)
         return before is not None and has_shrunk(before, use)
 
