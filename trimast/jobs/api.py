@@ -22,7 +22,7 @@ from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
 from trimast.model.jobs.items import FIELDS_BYTES_MAX, JobItems
-from trimast.model.jobs.names import LAST
+from trimast.model.jobs.names import LAST, spell_key
 from trimast.net.client.api_client import (
     ABSENT_AGENT_STATES,
     ELECTION_MAX_S,
@@ -345,14 +345,14 @@ class JobApi:
                     raise
                 raise TimeoutError(f"no leader responded within {timeout_s:g} s") from error
             rows |= zip(pending, found, strict=True)
-            pending = {at: name for at, name in pending.items() if not has_finished(rows[at])}
+            pending = {at: pin_name(rows[at]) for at in pending if not has_finished(rows[at])}
             if until == "any" and len(pending) < len(names):
                 break
             if pending and time.monotonic() >= deadline_s:
                 more = ""
                 if len(pending) > 1:
                     more = f" and {len(pending) - 1} more"
-                first = next(iter(pending.values()))
+                first = rows[next(iter(pending))]["name"]
                 raise TimeoutError(f"{first}{more} did not finish within {timeout_s:g} s")
         return list(rows.values())
 
@@ -366,7 +366,11 @@ class JobApi:
             _path(name), instance=number, wait_ms=round(interval_s * 1000)
         )
         shown = next(changes)
+        first = shown["job"]
         while True:
+            if pin_name(shown["job"]) != pin_name(first):  # Another job has taken the name.
+                yield from self.follow(pin_name(first), number, interval_s)
+                return
             yield shown
             if is_over(shown, number):
                 return
@@ -397,6 +401,12 @@ class JobApi:
 def key_of(job: JobRow) -> JobName:
     """Return the job's part of its task ids, by which agents know it."""
     return JobName(job["key"])
+
+
+def pin_name(job: JobRow | Submission) -> str:
+    """Return a name that means this job even after a later job has replaced it."""
+    key = job.get("key")
+    return spell_key(key) if key else job["name"]
 
 
 def has_finished(job: JobRow) -> bool:

@@ -29,6 +29,7 @@ RESERVED_BY_MAP: Final = (
     "gang",
     "cron",
     "oom_policy",
+    "replace",
 )
 """The fields that `map` sets itself, or that do not apply to calls."""
 RESERVED_BY_DASK: Final = (
@@ -42,6 +43,7 @@ RESERVED_BY_DASK: Final = (
     "service",
 )
 """The fields that do not apply to Dask workers."""
+NEEDS_NAME: Final = "replace: needs the `name` that the job is to take"
 FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
 )

@@ -320,6 +320,9 @@ class JobFields(_CommonFields, total=False):
     Default: `SIGTERM`."""
     cron: str | CronFields | None
     """Schedule of a cron job, as a string or as a mapping. Example: `"@daily"`."""
+    replace: bool | None
+    """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
+    Default: `false`."""
 
 
 class MapFields(_CommonFields, total=False):
@@ -346,3 +349,6 @@ class DaskFields(_CommonFields, total=False):
     retries: int | Literal["always"] | None
     """Maximum number of retries of a failed instance, or `always`. Range: 0 to 1000. Default: `0`;
     with `service`: `always`."""
+    replace: bool | None
+    """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
+    Default: `false`."""

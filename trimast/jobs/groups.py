@@ -3,11 +3,12 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.api import JobApi, has_finished, pin_name
 from trimast.jobs.batches import Outcome, submit_in_batches
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.errors import warn_about, warn_about_caveats
-from trimast.jobs.job import Job, description
+from trimast.jobs.job import Job
+from trimast.jobs.keywords import description
 from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 
@@ -76,7 +77,7 @@ def _to_handles(responses: list[Outcome], addresses: tuple[str, ...]) -> list[Jo
     return [
         response
         if isinstance(response, Exception)
-        else Job(response["name"], addresses, response["index"])
+        else Job(response["name"], addresses, response["index"], pinned_name=pin_name(response))
         for response in responses
     ]
 
@@ -97,7 +98,7 @@ def states(jobs: Iterable[Job | str]) -> dict[str, str]:
         NotFound: One of the jobs is unknown.
     """
     client, names, found = _resolve(jobs)
-    rows = _check_rows(found, client.states(names))
+    rows = _check_rows(found, client.states([job.reference for job in found]))
     return {name: row["state"] for name, row in zip(names, rows, strict=True)}
 
 
@@ -151,11 +152,11 @@ def list_jobs(
     query = {"name": name, "label": label, "state": state, "owner": owner, "completed": completed}
     addresses = as_addresses(masters)
     rows: Iterator[JobRow] = connect(masters).api.list("/v1/jobs", **query)
-    return [Job(row["name"], addresses, row["index"]) for row in rows]
+    return [Job(row["name"], addresses, row["index"], pinned_name=pin_name(row)) for row in rows]
 
 
 def _wait(client: JobApi, jobs: Sequence[Job], until: str, timeout_s: float | None) -> list[JobRow]:
-    names = [job.name for job in jobs]
+    names = [job.reference for job in jobs]
     if any(job.index is not None for job in jobs):  # Do not wait for other jobs of these names.
         _check_rows(jobs, client.states(names))
     return _check_rows(jobs, client.wait(names, until, timeout_s))

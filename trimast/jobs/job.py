@@ -1,19 +1,17 @@
 """Blocking functions for scripts and notebooks: submit a job, wait for it, collect its output."""
 
 import inspect
-import reprlib
 import time
 import warnings
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from pathlib import Path
 from typing import Any, Final, Unpack
 
 from trimast.jobs import outputs
-from trimast.jobs.api import JobApi
+from trimast.jobs.api import JobApi, pin_name
 from trimast.jobs.connections import as_addresses, connect
-from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.destination import Destination
 from trimast.jobs.environments.build_log import append_build_log, read_build_log
 from trimast.jobs.errors import (
@@ -27,6 +25,7 @@ from trimast.jobs.errors import (
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
 from trimast.jobs.fetched import mark_fetched, mark_if_no_files
 from trimast.jobs.fields import JobFields
+from trimast.jobs.keywords import description
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report, validate_all_attempts
 from trimast.jobs.retries import retry_job
@@ -132,12 +131,19 @@ class Job:
             name, methods raise `NotFound` instead of acting on that job.
         results: The URL of a result store, or of the directory of a user or of the job in it.
             With it, `outputs`, `files` and `fetch` read only that store, and need no cluster.
+        pinned_name: Set with `index`. It means this job even after `replace` has taken its name.
     """
 
     name: str
     masters: tuple[str, ...] = ()
     index: int | None = field(default=None, compare=False, repr=False)
     results: str = field(default="", repr=False)
+    pinned_name: str = field(default="", compare=False, repr=False)
+
+    @property
+    def reference(self) -> str:
+        """The name to pass as `after` or `input_from` to mean this job, and no later one."""
+        return self.pinned_name or self.name
 
     def wait(self, timeout: float | None = None) -> None:
         """Block until the job has finished.
@@ -146,7 +152,7 @@ class Job:
             JobFailed: It has failed or was cancelled.
             TimeoutError: It has not finished after `timeout` seconds. It continues.
         """
-        [row] = self._checked.wait([self.name], timeout_s=timeout)
+        [row] = self._checked.wait([self.reference], timeout_s=timeout)
         self.check_row(row)
         if row["state"] != "done":
             raise self._explain_failure(row)
@@ -183,7 +189,7 @@ class Job:
 
     @property
     def progress(self) -> Progress:
-        [row] = self._client.states([self.name])
+        [row] = self._client.states([self.reference])
         self.check_row(row)
         return Progress(
             state=row["state"],
@@ -199,7 +205,7 @@ class Job:
     @property
     def modify_index(self) -> int:
         """A number that rises with each change of the definition, for `submit(check_index=...)`."""
-        [row] = self._client.states([self.name])
+        [row] = self._client.states([self.reference])
         self.check_row(row)
         return row["modify_index"]
 
@@ -230,7 +236,7 @@ class Job:
     @property
     def attempts(self) -> list[Attempt]:
         """The finished attempts, by instance. `pandas.DataFrame(job.attempts)` tabulates them."""
-        return _to_attempts(self._checked.attempts(self.name))
+        return _to_attempts(self._checked.attempts(self.reference))
 
     def _repr_html_(self) -> str:
         """Return the table that a notebook shows."""
@@ -254,7 +260,7 @@ class Job:
         count = self.progress.count
         if not 0 <= number < count:
             raise IndexError(f"{self.name} has {count} instances, from 0 to {count - 1}")
-        row = self._client.instance(self.name, number)
+        row = self._client.instance(self.reference, number)
         return Instance(self, number, row["item"], row.get("parameters", {}))
 
     def files(self, path: str, *, partial: bool = False) -> dict[int, bytes]:
@@ -354,7 +360,7 @@ class Job:
 
     def cancel(self, reason: str = "") -> None:
         """Stop all instances, without waiting for them. This does nothing to a finished job."""
-        self._checked.cancel(self.name, reason)
+        self._checked.cancel(self.reference, reason)
 
     def retry(
         self,
@@ -388,7 +394,7 @@ class Job:
         """
         outcome = retry_job(
             self._checked,
-            self.name,
+            self.reference,
             lost=lost,
             like=like,
             update=update,
@@ -405,7 +411,7 @@ class Job:
 
     def scale(self, count: int) -> None:
         """Change the number of instances of a service, without waiting for them."""
-        warn_about(self._checked.scale(self.name, count))
+        warn_about(self._checked.scale(self.reference, count))
 
     def wait_for_rollout(self, timeout: float | None = None) -> None:
         """Block until all instances of a service run its newest version and are healthy.
@@ -416,7 +422,7 @@ class Job:
         """
         began_s = time.monotonic()
         try:
-            for shown in self._checked.follow_rollout(self.name):
+            for shown in self._checked.follow_rollout(self.reference):
                 is_late = timeout is not None and time.monotonic() - began_s > timeout
                 rollout = shown["rollout"]
                 if is_late and rollout is not None and rollout["state"] == "progressing":
@@ -427,7 +433,7 @@ class Job:
 
     def forget(self) -> None:
         """Remove the job, which must have finished, so that its name can be used again."""
-        self._checked.control(self.name, "forget")
+        self._checked.control(self.reference, "forget")
 
     def check_row(self, row: JobRow) -> None:
         """Raise NotFound if a row of the HTTP API describes a later job of this name."""
@@ -441,7 +447,7 @@ class Job:
         if self.results:
             found = locate_in_store(self.results, self.name, number)
         else:
-            found = locate(self._client, self.name, number)
+            found = locate(self._client, self.reference, number)
         self.check_row(found.job)
         return found
 
@@ -470,7 +476,7 @@ class Job:
         gaps.report(found.job, is_partial=is_partial)
 
     def _show(self) -> JobDetails:
-        shown = self._client.show(self.name)
+        shown = self._client.show(self.reference)
         self.check_row(shown["job"])
         return shown
 
@@ -478,7 +484,7 @@ class Job:
     def _checked(self) -> JobApi:
         """The client, after a check that the name still refers to this job."""
         if self.index is not None:
-            self.check_row(self._client.states([self.name])[0])
+            self.check_row(self._client.states([self.reference])[0])
         return self._client
 
     @property
@@ -636,7 +642,12 @@ def submit(
     described = description(command, name=name, **fields)
     submission = connect(masters).submit(described, check_index=check_index, owner=owner)
     warn_about(submission)
-    return Job(submission["name"], as_addresses(masters), submission["index"])
+    return Job(
+        submission["name"],
+        as_addresses(masters),
+        submission["index"],
+        pinned_name=pin_name(submission),
+    )
 
 
 def expand_signature(function: Callable[..., object], reserved: Container[str] = ()) -> None:
@@ -657,43 +668,3 @@ def expand_signature(function: Callable[..., object], reserved: Container[str] =
 
 
 expand_signature(submit)
-
-
-def description(
-    command: str | Sequence[str] | None, *, name: str = "", **fields: Any
-) -> Mapping[str, Any]:
-    """Return the fields of a job, generating a name if there is none."""
-    if _is_collection(command):
-        command = list(command or ())
-    name = name or new_name(command, fields.get("image"))
-    if fields.get("items") is not None:
-        fields["items"] = _list_items(fields["items"])
-    if fields.get("grid") is not None:
-        fields["grid"] = _to_builtin(fields["grid"])
-    return {"name": name, "command": command, **fields}
-
-
-def _list_items(items: Any) -> list[Any]:
-    if not _is_collection(items):
-        raise BadDescription(
-            f"items: must be a list with one value per instance, not {reprlib.repr(items)}"
-        )
-    listed = [_to_builtin(item) for item in items]
-    if not listed:
-        raise BadDescription("items: is empty, so there is nothing to do; pass at least one item")
-    return listed
-
-
-def _is_collection(value: Any) -> bool:
-    return isinstance(value, Iterable) and not isinstance(value, str | bytes)
-
-
-def _to_builtin(item: Any) -> Any:
-    """Convert numpy and pandas values and ranges, which JSON cannot encode, to plain values."""
-    if isinstance(item, Mapping):
-        return {name: _to_builtin(value) for name, value in item.items()}
-    if _is_collection(item) and getattr(item, "ndim", 1) > 0:
-        return [_to_builtin(value) for value in item]
-    if hasattr(item, "item"):
-        return item.item()
-    return item

@@ -75,6 +75,7 @@ class Rule:
     LIMIT_GRACE_PERIODS: Final = _RELEASE_2_1
     MEASURE_RUNS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
+    REPLACE_JOBS: Final = _RELEASE_2_1
     REQUEUE_SCRIPTS: Final = _RELEASE_2_1
     SHARED_SETTINGS: Final = _RELEASE_2_1
 
@@ -98,6 +99,7 @@ ADDED_RESPONSE_KEYS: Final = {
     "InstanceRow": {"checkpoint", "killed_at_ms"},
     "JobRow": {"is_unfetched"},
     "OutputLocation": {"is_empty", "other_holders", "ran_on"},
+    "Submission": {"key"},
     "UserDiskUse": {"unfetched_bytes"},
     "ProviderSettings": {"domain", "groups_separator", "scopes"},
     "SignOnSettings": {"has_client_secret"},

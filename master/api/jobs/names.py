@@ -92,6 +92,8 @@ def bind_names(call: Call, info: JobInfo, key: JobName) -> JobInfo:
         after.append(bound)
         if field == "input_from":
             input_from[bound.job] = None
+    if len(set(map(name_of, input_from))) < len(input_from):
+        raise ApiError(400, "input_from: two jobs of one name would share a directory; name one")
     return replace(info, name=key).with_policy(after=tuple(after), input_from=tuple(input_from))
 
 

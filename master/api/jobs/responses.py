@@ -22,6 +22,7 @@ class Submission(Struct, frozen=True):
         is_changed: False if an identical job was already waiting or running.
         warnings: Why no agent can ever run the job. It is empty if one can.
         notes: Warnings about fields that probably do not have the intended effect.
+        key: The job's `key`, which stays when a later job takes its name.
     """
 
     name: str
@@ -31,6 +32,7 @@ class Submission(Struct, frozen=True):
     is_changed: bool
     warnings: list[str]
     notes: tuple[str, ...] = ()
+    key: str = ""
 
 
 class JobRefusal(Struct, frozen=True):
@@ -94,6 +96,7 @@ def describe_submission(
         is_changed=is_changed,
         warnings=warnings_about(call.leader.state, job.name),
         notes=notes,
+        key=job.name,
     )
 
 

@@ -218,7 +218,7 @@ class JobRoutes:
         """Submit a job, or update the job of that name.
 
         The same job never runs twice under one name. The name of a finished job is refused with
-        409 until that job is forgotten, unless the request only adds instances to it.
+        409, unless the request has `replace`, or only adds instances to that job.
 
         The body may have 4 MiB. Instead of `items`, it may have `packed_items`: CSV, compressed
         with zlib, in Base64. Its first row names the parameters, or is empty for plain items.
@@ -535,6 +535,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     job = command.info
     request_id = command.request_id
     before = call.registry.jobs.records.get(job.name)
+    earlier = command.find_replaced(call.registry, call.user)
     if before is None:
         check_job_rules(call, job)
     else:
@@ -549,6 +550,8 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
         raise
     stored = call.registry.jobs.find(job.name)
     notes = [*list_notes(job), *note_long_grace(job, call.leader.state.settings.kill_grace_max_ms)]
+    if earlier is not None and earlier.ended_at_ms is None:
+        notes.append(f"the earlier job continues as {show_name(call.registry, earlier.info.name)}")
     if before is None and job.policy.is_shared:
         notes += _note_shared_namesakes(call, job)
     if before is not None and stored is not None:

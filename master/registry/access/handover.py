@@ -121,7 +121,9 @@ class HandOverJobs(JobCommand):
             if job.ended_at_ms is None and (error := self._validate_permissions(state, job)):
                 yield f"{self.recipient} may not run {key} (see `trimast grant`): {error}"
             namesake = find_job_of(state.jobs, self.recipient, name_of(key))
-            if namesake and namesake is not job and namesake.info.name in state.jobs.records:
+            if job.is_replaced or namesake is None or namesake is job:
+                continue
+            if namesake.info.name in state.jobs.records:
                 yield (
                     f"{self.recipient} has another job {name_of(key)}; cancel and forget one of the"
                     " two, or choose another user"

@@ -150,7 +150,7 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     if info.policy.is_service:
         return None
     if not info.runs_like(job.info):
-        return f"there is another job {name}, and only services can be updated; {hint}"
+        return f"there is another job {name}, and only services can be updated; pass --replace"
     if info.count < job.next:
         return f"count: instance {job.next - 1} of {name} has started already"
     if info.count < job.withdrawn.bit_length():

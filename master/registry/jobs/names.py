@@ -1,8 +1,10 @@
 """Resolves the names that users write to the keys of jobs; see decision 171.
 
 A bare name means the user's own job, or else a service. `ada/fit` means the job of that user.
+A job whose name a later one has taken is known only by its key, as in `fit~1`.
 """
 
+from collections.abc import Iterable
 from itertools import chain, count
 
 from trimast.master.registry.jobs.records import JobRecord
@@ -10,7 +12,7 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.names import KEY_MARK, name_of, parse_key
+from trimast.model.jobs.names import KEY_MARK, name_of, parse_key, spell_key
 from trimast.model.releases import Rule
 
 
@@ -21,12 +23,20 @@ def find_named(state: RegistryState, user: str, text: str) -> JobRecord | None:
         return state.jobs.find(parse_key(name))
     if slash:
         return find_job_of(state.jobs, owner, name)
-    first = state.jobs.find(JobName(name))
+    first = _find_first(state.jobs, name)
     if not _has_own_names(state, user):
-        return first
+        return first or find_job_of(state.jobs, user, name)
     if own := find_job_of(state.jobs, user, name):
         return own
     return first if first is not None and _has_global_name(first) else None
+
+
+def _find_first(jobs: JobsState, name: str) -> JobRecord | None:
+    """Return the job whose key is this name, or else the job that has replaced it."""
+    first = jobs.find(JobName(name))
+    if first is not None and first.is_replaced:
+        return find_job_of(jobs, first.user, name)
+    return first
 
 
 def find_job_of(jobs: JobsState, user: str, name: str) -> JobRecord | None:
@@ -38,13 +48,15 @@ def find_job_of(jobs: JobsState, user: str, name: str) -> JobRecord | None:
 def list_namesakes(jobs: JobsState, name: str) -> list[JobRecord]:
     """Return the jobs of all users that have this name."""
     keys = (JobName(name), *jobs.numbered.get(name, ()))
-    return [job for job in map(jobs.find, keys) if job is not None]
+    return [job for job in map(jobs.find, keys) if job is not None and not job.is_replaced]
 
 
 def find_in_dns(jobs: JobsState, name: JobName) -> JobRecord | None:
     """Return the job for a query that has no user: a service, or else the only one of its name."""
-    job = jobs.records.get(name)
-    if job is None or job.info.policy.is_service:
+    job = _find_first(jobs, name)
+    if job is None or job.info.name not in jobs.records:
+        return None
+    if job.info.policy.is_service:
         return job
     namesakes = (other for other in list_namesakes(jobs, name) if other is not job)
     return None if any(other.ended_at_ms is None for other in namesakes) else job
@@ -53,6 +65,8 @@ def find_in_dns(jobs: JobsState, name: JobName) -> JobRecord | None:
 def refer_to(state: RegistryState, user: str, job: JobRecord) -> str:
     """Return the shortest text by which this user can name a job."""
     key = job.info.name
+    if job.is_replaced:
+        return spell_key(key)
     if job.user == user:
         return name_of(key)
     if not _has_own_names(state, user) and KEY_MARK not in key:
@@ -64,6 +78,8 @@ def refer_to(state: RegistryState, user: str, job: JobRecord) -> str:
 
 def qualify_name(job: JobRecord) -> str:
     """Return a text by which every user can name a job."""
+    if job.is_replaced:
+        return spell_key(job.info.name)
     return f"{job.user}/{name_of(job.info.name)}" if job.user else job.info.name
 
 
@@ -74,19 +90,30 @@ def choose_key(state: RegistryState, user: str, info: JobInfo) -> JobName:
     """
     jobs = state.jobs
     name = info.name
-    if not _has_own_names(state, user):
-        return name
     own = find_job_of(jobs, user, name)
+    if own is not None and info.policy.takes_name:
+        number = int(spell_key(own.info.name).rpartition(KEY_MARK)[2])
+        return _find_free_key(jobs, user, name, number + 1)
     if own is not None and own.info.name in jobs.records:
         return own.info.name
     first = jobs.records.get(name)
-    if info.policy.is_service or (first is not None and not first.owner):
+    is_global = first is not None and not first.owner and not first.is_replaced
+    if info.policy.is_service or is_global:
         return name
     if own is not None:
         return own.info.name
+    holder = jobs.find(name)
+    if not _has_own_names(state, user) and (holder is None or not holder.is_replaced):
+        return name
     # The runs of a cron job wait for whichever job has the key of its dependency by then.
-    keys = (parse_key(f"{name}{KEY_MARK}{number}") for number in count(1))
-    free = (key for key in chain(jobs.awaited.get(name, ()), keys) if jobs.find(key) is None)
+    return _find_free_key(jobs, user, name, 1, jobs.awaited.get(name, ()))
+
+
+def _find_free_key(
+    jobs: JobsState, user: str, name: str, first_number: int, preferred: Iterable[JobName] = ()
+) -> JobName:
+    keys = (parse_key(f"{name}{KEY_MARK}{number}") for number in count(first_number))
+    free = (key for key in chain(preferred, keys) if jobs.find(key) is None)
     return next(key for key in free if _list_waiting_users(jobs, key) <= {user})
 
 

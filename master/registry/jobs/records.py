@@ -349,6 +349,7 @@ class JobRecord(Value):
         has_only_logs: Whether it was submitted with the label `ONLY_LOGS`, which `past` drops.
         awaits_copies: Whether it finishes only when its results have a second holder.
         has_kept_constraints: Whether it still has its constraints although it is in `past`.
+        is_replaced: Whether a later job has taken its name, so that only its key refers to it.
     """
 
     info: JobInfo
@@ -401,6 +402,7 @@ class JobRecord(Value):
     has_only_logs: bool = False
     awaits_copies: bool = False
     has_kept_constraints: bool = False
+    is_replaced: bool = False
 
     @property
     def user(self) -> str:

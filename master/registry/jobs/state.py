@@ -53,7 +53,8 @@ class JobsState:
             query them, and other jobs can depend on them.
         dependents: The jobs that depend on each job.
         readers: The unfinished jobs that have each job in their `input_from`.
-        numbered: The keys in `records` and `past` that differ from their names, by name.
+        numbered: The keys in `records` and `past` that differ from their names, by name. Those of
+            replaced jobs are left out, so that their number slows no lookup down.
         awaited: The keys of that kind that are in `dependents`, by name.
         past_of: The names in `past` by owner, oldest first.
         blocks: The names in `records` by `index // INDEXES_PER_BLOCK`, so that a listing can seek.
@@ -356,7 +357,7 @@ class JobsState:
         if earlier := self.past.pop(name, None):
             drop_key(self.past_of, earlier.owner, name)
         self.past[name] = record
-        self._index_name(name)
+        self._index_name(record)
         self.past_of.setdefault(record.owner, {})[name] = None
 
     def forget_past(self, job: JobName) -> None:
@@ -367,12 +368,22 @@ class JobsState:
             drop_key(self.numbered, name_of(job), job)
             self.attempts.forget(job)
 
-    def _index_name(self, key: JobName) -> None:
-        if KEY_MARK in key:
+    def release_name(self, job: JobRecord, at_ms: int) -> None:
+        """Leave the name of a listed or evicted job to a later one."""
+        key = job.info.name
+        drop_key(self.numbered, name_of(key), key)
+        if key in self.records:
+            self.put(replace(job, is_replaced=True), at_ms)
+        else:
+            self.past[key] = replace(job, is_replaced=True)
+
+    def _index_name(self, record: JobRecord) -> None:
+        key = record.info.name
+        if KEY_MARK in key and not record.is_replaced:
             add_key(self.numbered, name_of(key), key)
 
     def _index_new(self, record: JobRecord) -> None:
-        self._index_name(record.info.name)
+        self._index_name(record)
         add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)
         for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None

@@ -32,6 +32,7 @@ from trimast.master.registry.jobs.limits import (
     validate_budget,
     validate_retention,
 )
+from trimast.master.registry.jobs.names import find_job_of
 from trimast.master.registry.jobs.records import (
     CronState,
     HoldCause,
@@ -58,6 +59,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
 from trimast.model.jobs.choices import ONLY_LOGS
 from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.jobs.names import name_of, spell_key
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.releases import Rule
 
@@ -106,7 +108,9 @@ class SubmitJob(JobCommand):
         if self._is_repeated(state):
             return APPLIED
         known = state.jobs.records.get(name)
-        if refusal := validate_index(name, known, self.check_index):
+        if refusal := validate_index(
+            name, known or self.find_replaced(state, user), self.check_index
+        ):
             return refusal
         if known is not None and (error := _validate_reuse(state.jobs, known, self.info)):
             return refused(RefusalReason.JOB_EXISTS, error)
@@ -140,12 +144,16 @@ class SubmitJob(JobCommand):
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
         name = self.info.name
         evicted = state.jobs.past.get(name)
+        earlier = self.find_replaced(state, user)
+        if earlier is not None and (earlier.info.policy.is_service or earlier.schedule):
+            detail = f"the name {name} belongs to a service or cron job; choose another name"
+            return refused(RefusalReason.JOB_EXISTS, detail)
         if evicted is not None and is_needed(state, evicted, commit.clock_ms):
             detail = f"the results of an earlier job {name} are still needed; choose another name"
             return refused(RefusalReason.JOB_EXISTS, detail)
         if evicted is not None and must_stay(state, evicted, commit.clock_ms):
             detail = (
-                f"an earlier job {name} has results that nobody has fetched; choose another name,"
+                f"an earlier job {name} has results that nobody has fetched; pass --replace,"
                 f" or first run `trimast job fetch {name}` or `trimast job forget {name}`"
             )
             return refused(RefusalReason.JOB_EXISTS, detail)
@@ -192,11 +200,19 @@ class SubmitJob(JobCommand):
             # An earlier job of this name still has tasks, whose ids must not be reused.
             highest = max(job.highest_attempt, _highest_attempt(state, name))
             job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
+        if earlier is not None:
+            state.jobs.release_name(earlier, commit.at_ms)
         if commit.budget is not None:
             needed = {dependency.job for dependency in self.info.policy.after}
             make_room(state, job.owner, commit.budget, size, needed)
         state.jobs.put(with_open_pin(job), commit.at_ms)
         return APPLIED
+
+    def find_replaced(self, state: RegistryState, user: str) -> JobRecord | None:
+        """Return the job from which this one takes its name, or None."""
+        if not self.info.policy.takes_name:
+            return None
+        return find_job_of(state.jobs, user, name_of(self.info.name))
 
     def _is_repeated(self, state: RegistryState) -> bool:
         if not self.request_id:
@@ -277,6 +293,11 @@ def validate_index(name: JobName, job: JobRecord | None, expected: int | None) -
 
 def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | None:
     """Return an error if nothing would run, because the job of this name is over."""
+    if job.is_replaced:
+        key = spell_key(info.name)
+        return f"{key} is in the way; choose another name, or first run: trimast job forget {key}"
+    if info.policy.takes_name:
+        return f"replace: {info.name} is not your own job; choose another name"
     is_extended = info.count > job.info.count and info.runs_like(job.info)
     is_corrected = job.info.policy.is_service and not info.runs_like(job.info)
     if not job.cancelled and (job.ended_at_ms is None or is_extended or is_corrected):
@@ -285,9 +306,12 @@ def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | Non
     is_done = jobs.state_of(job) is JobState.DONE
     can_retry = not is_done and bool(job.unstarted or not job.info.policy.is_at_most_once)
     ending = "was cancelled" if job.cancelled else "has finished"
+    remedy = "pass --replace, or first run"
+    if job.info.policy.is_service or job.schedule or info.policy.is_service or info.policy.cron:
+        remedy = "choose another name, or first run"
     error = (
         f"there is a job {name} that {ending}, so "
-        f"nothing was submitted; choose another name, or first run: trimast job forget {name}"
+        f"nothing was submitted; {remedy}: trimast job forget {name}"
     )
     if can_retry:
         error += f"; to repeat only what has not succeeded: trimast job retry {name}"

@@ -3,11 +3,10 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from trimast.master.registry.jobs.images import current_image, find_pin, pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
-from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.image_reference import is_tag
@@ -51,8 +50,7 @@ def define_job(
     dependencies: list[str] = []
     for dependency in info.policy.after:
         suffix = ":any" if dependency.may_fail else ""
-        shown = replace(dependency, job=JobName(show(dependency.job)))
-        dependencies.append(f"{shown}{suffix}")
+        dependencies.append(dependency.describe(show(dependency.job)) + suffix)
     # False and empty values are dropped below, so `condition and value` is an optional field.
     fields = {
         **command_fields,

@@ -44,8 +44,10 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.jobs.dependencies import pending_dependencies, pending_inputs
+from trimast.master.registry.jobs.names import refer_to
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.services.targets import split_by_version
+from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.pools import can_pools_run, explain_pools
 from trimast.master.views.jobs.health import describe_wait, explain_set_aside, find_failure
 from trimast.master.views.jobs.resource_holders import holder_of
@@ -371,7 +373,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         jobs_ahead=sum(count > 0 for count in waiting_ahead),
         instances_ahead=sum(waiting_ahead),
         has_more_ahead=has_more_ahead,
-        waits_for=tuple(map(str, pending_dependencies(jobs, job) or pending_inputs(jobs, job))),
+        waits_for=tuple(_describe_dependencies(state.registry, job)),
         reserved=reserved_agents,
         expected_start=_describe_start(state, job, reservation),
         next_try_ms=None if wake_at_ms is None else state.to_wall(wake_at_ms),
@@ -390,6 +392,12 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         pools=tuple(explain_pools(state, job.info)),
         can_grow=can_pools_run(state, job.info, job.info.min_started),
     )
+
+
+def _describe_dependencies(registry: RegistryState, job: JobRecord) -> Iterator[str]:
+    jobs = registry.jobs
+    for dependency in pending_dependencies(jobs, job) or pending_inputs(jobs, job):
+        yield dependency.describe(refer_to(registry, job.user, jobs.records[dependency.job]))
 
 
 def _find_rollout_deadline(state: LeaderState, job: JobRecord) -> int | None:

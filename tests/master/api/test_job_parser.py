@@ -13,8 +13,8 @@ from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.model.ids import JobName
+from trimast.model.jobs.formats import DURATION_MAX
 from trimast.model.jobs.items import ITEMS_BYTES_MAX
-from trimast.model.jobs.spec import DURATION_MAX
 
 
 def submitted(edge: JobEdge, description: str) -> str:

@@ -8,7 +8,7 @@ import pytest
 
 from trimast.jobs import NoLeader, submit
 from trimast.jobs.description import new_name
-from trimast.jobs.job import description
+from trimast.jobs.keywords import description
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.jobs.spec import ClientJobSpec
 

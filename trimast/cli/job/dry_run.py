@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import InvalidUsage, cli_errors
-from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.api import JobApi
 from trimast.jobs.environments.summary_text import describe_summary
 from trimast.jobs.request import JobRequest
 from trimast.model.jobs.bodies import unpack_job
@@ -40,7 +40,7 @@ def print_dry_run(masters: Masters, request: JobRequest) -> None:
     with cli_errors(), masters.api() as api:
         job, summary = JobApi(_ReadOnlyClient(api)).prepare(request, may_ask=False)
         _check_job(job)
-        target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job["name"])
+        target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job)
     lines = [
         "dry run: nothing is uploaded or submitted",
         f"cluster: {masters.name or ','.join(masters.addresses)}; {target}",
@@ -73,13 +73,14 @@ def _check_job(job: Mapping[str, Any]) -> None:
         raise InvalidUsage(str(error)) from None
 
 
-def _describe_target(client: JobApi, name: str) -> str:
+def _describe_target(client: JobApi, job: Mapping[str, Any]) -> str:
+    name = job["name"]
     try:
         existing = client.show(name)["job"]
     except NotFound:
         return f"{name} would be a new job"
     except ClusterError as error:
         return f"cannot tell whether {name} exists: {error}"
-    if has_finished(existing):
-        return f"{name} would replace a finished job"
+    if job.get("replace"):
+        return f"{name} would replace the job of that name"
     return f"{name} exists already, and is {existing['state']}"

@@ -53,7 +53,7 @@ COMMON_OPTIONS: Final = {
 }
 """The options that `-h` lists, each with a summary that fits on one line."""
 OPTION_GROUPS: Final = {
-    "Job": "--name --label --wait --json --dry-run --check-index --owner",
+    "Job": "--name --replace --label --wait --json --dry-run --check-index --owner",
     "Command": "--env --secret --cwd --user --clean --tty --no-stdin",
     "Resources": "--cpus --memory --memory-limit --oom-policy --gpus --resources",
     "Job arrays and sweeps": "--count --array --each-line --each-row --grid --max-parallel --gang",

@@ -448,6 +448,12 @@ JOB_OPTIONS: Final = (
         bounds=(0.05, 0.9),
     ),
     JobOption(
+        "--replace",
+        "replace",
+        "Take name from your earlier job, which continues and keeps its results as NAME~N.",
+        kind="flag",
+    ),
+    JobOption(
         "--file",
         "files",
         "Files and directories to upload into each sandbox. Can be repeated.",

@@ -38,6 +38,7 @@ class JobWatch:
         is_quiet: Print nothing but the reasons why tasks were stopped.
         task_input: What to send to the task of a single-instance job.
         pool: See `TaskStreams`.
+        pinned_name: The result of `pin_name`, if another job may take the name meanwhile.
 
     Attributes:
         ended: The job and its instances, once the job has finished.
@@ -53,7 +54,9 @@ class JobWatch:
         is_quiet: bool = False,
         task_input: TaskInput | None = None,
         pool: ConnectionPool | None = None,
+        pinned_name: str = "",
     ) -> None:
+        self._pinned_name = pinned_name or name
         self._pool = pool
         self._masters = masters
         self._client = client
@@ -80,10 +83,10 @@ class JobWatch:
         except KeyboardInterrupt, BrokenPipeError:
             # The reader has closed the pipe, as after `| head -1`.
             if self._cancels:
-                self._client.cancel(self._name, "interrupted")
+                self._client.cancel(self._pinned_name, "interrupted")
             raise
         except InputFailed as error:
-            self._client.cancel(self._name, "its input could not be forwarded")
+            self._client.cancel(self._pinned_name, "its input could not be forwarded")
             raise Failed(f"{self._name} was cancelled: {error}") from None
         except Exception:
             click.echo(f"trimast: {self._name} continues; see: trimast jobs", err=True)
@@ -96,7 +99,7 @@ class JobWatch:
         explained_s = time.monotonic()
         job: JobRow | None = None
         try:
-            for shown in self._client.follow_rollout(self._name, version):
+            for shown in self._client.follow_rollout(self._pinned_name, version):
                 job = shown["job"]
                 self._show_counts(job, None)
                 self._show_waits(shown)
@@ -105,7 +108,7 @@ class JobWatch:
                     explained_s = time.monotonic()
         except JobFailed as error:
             print_message(str(error))
-            for line in describe_failures(self._name, self._client.report(self._name)):
+            for line in describe_failures(self._name, self._client.report(self._pinned_name)):
                 print_message(line)
             self._print_build_log()
             return 1
@@ -121,7 +124,7 @@ class JobWatch:
             for instance in shown["instances"]
         )
         if (job["waiting"] or job["outdated"]) and not is_busy:
-            lines = self._client.list_obstacles(self._name)
+            lines = self._client.list_obstacles(self._pinned_name)
             explanation = _remove_ages(lines)
             has_changed = explanation != self._last_explanation
             if has_changed and lines:
@@ -138,7 +141,7 @@ class JobWatch:
     def _follow(self) -> JobDetails:
         explained_s = time.monotonic()
         shown: JobDetails | None = None
-        for shown in self._client.follow(self._name, None, INTERVAL_S):
+        for shown in self._client.follow(self._pinned_name, None, INTERVAL_S):
             self._on_progress(shown)
             if time.monotonic() - explained_s >= EXPLAIN_AFTER_S:
                 self._explain(shown["job"])
@@ -246,7 +249,7 @@ class JobWatch:
         from trimast.jobs.locations import locate
         from trimast.jobs.outputs import reader_for
 
-        found = locate(self._client, self._name)
+        found = locate(self._client, self._pinned_name)
         location = found.locations[0]
         if not location.is_decided or not streams.task_id.endswith(f".{location.attempt}"):
             return error
@@ -259,7 +262,7 @@ class JobWatch:
         from trimast.jobs.locations import locate
         from trimast.jobs.outputs import collect
 
-        found = locate(self._client, self._name)
+        found = locate(self._client, self._pinned_name)
         for name, stream in (("stdout", sys.stdout), ("stderr", sys.stderr)):
             contents, gaps = collect(found, name)
             parts: Iterable[bytes] = contents.values()
@@ -284,7 +287,7 @@ class JobWatch:
                 print_message(str(caveat))
             return
         if job["count"] > 1 and job["failed"]:
-            report = self._client.report(self._name)
+            report = self._client.report(self._pinned_name)
             for line in describe_failures(self._name, report, with_retried=False):
                 print_message(line)
         remedies: dict[str, None] = {}
@@ -314,7 +317,7 @@ class JobWatch:
     def _print_build_log(self) -> None:
         from trimast.jobs.environments.build_log import read_build_log
 
-        if log := read_build_log(self._client, self._name):
+        if log := read_build_log(self._client, self._pinned_name):
             print_message(f"the output of the failed build:\n{log}")
 
     def _show_counts(self, job: JobRow, calls: Calls | None) -> None:
@@ -343,7 +346,7 @@ class JobWatch:
         line = f"{job['name']}: {counts}"
         has_estimate = progress["done"] and job["ended_at_ms"] is None
         if has_estimate:
-            time_left = describe_time_left(self._client.report(self._name)["timing"])
+            time_left = describe_time_left(self._client.report(self._pinned_name)["timing"])
             if time_left:
                 line += f", {time_left}"
         click.echo(line, err=True)
@@ -352,9 +355,9 @@ class JobWatch:
         """Print why the job is waiting, if the reason has changed."""
         if not _is_waiting(job):
             return
-        lines = list(self._client.explain(self._name))
+        lines = list(self._client.explain(self._pinned_name))
         if _remove_ages(lines) != self._last_explanation and _is_waiting(
-            self._client.show(self._name)["job"]
+            self._client.show(self._pinned_name)["job"]
         ):
             self._last_explanation = _remove_ages(lines)
             click.echo("\n".join(map(printable, lines)), err=True)

@@ -5,7 +5,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from trimast.cli.connection import Masters
-from trimast.jobs.api import JobApi
+from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.environments.summary_text import NAMES_SHOWN
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
@@ -48,7 +48,9 @@ def list_result_files(
     for row in locations[:LOCATIONS_MAX]:
         peer = masters.agent_at(row["agent_http"], row.get("agent_key"))
         agent = AgentClient(peer, pool, timeout_s=TIMEOUT_S)
-        attempts = Attempts(name, page["job"]["index"], row["numbers"], row["attempt"])
+        attempts = Attempts(
+            key_of(page["job"]), page["job"]["index"], row["numbers"], row["attempt"]
+        )
         listing = agent.read_files(attempts, FileQuery("*", is_listing=True))
         with suppress(ReadError), closing(listing):
             listed = [entry.path for entry, _ in islice(listing, ENTRIES_MAX)]
@@ -62,5 +64,6 @@ def list_result_files(
     if is_sample or len(paths) > NAMES_SHOWN:
         names.append("...")
     option = " --in-place" if page["job"]["count"] == 1 else ""
+    name = page["job"]["name"]
     line = f"the job wrote {', '.join(names)}; to copy here: trimast job fetch {name}{option}"
     return ResultFiles(line, is_complete)

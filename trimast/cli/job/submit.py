@@ -33,8 +33,8 @@ from trimast.cli.job.task_input import (
     has_pending_input,
     terminal_size,
 )
-from trimast.jobs.api import JobApi
-from trimast.jobs.description import new_name
+from trimast.jobs.api import JobApi, pin_name
+from trimast.jobs.description import NEEDS_NAME, new_name
 from trimast.jobs.environments.sources import choose_for_command, sends_local_code
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_news
@@ -44,7 +44,7 @@ from trimast.model.jobs.items import parse_decimal
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 from trimast.net.client.responses import JobRow, Submission
-from trimast.net.errors import ClusterError
+from trimast.net.errors import ClusterError, InvalidRequest, MasterOutdated
 from trimast.output.agent_client import ConnectionPool
 from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_file, read_stream
 from trimast.slurm.request import Layout, Request, format_warning
@@ -204,7 +204,7 @@ def submit(
         if not waits:
             print(submission["name"])
             return
-        watch = JobWatch(masters, client, submission["name"])
+        watch = JobWatch(masters, client, submission["name"], pinned_name=pin_name(submission))
         if fields.get("service"):
             sys.exit(watch.wait_for_rollout(submission["version"]))
         sys.exit(watch.wait())
@@ -293,6 +293,8 @@ def _prepare(
     """Apply `prepare_job`, and print its warnings."""
     explicit = dict(fields)
     if not options["name"]:
+        if fields.get("replace"):
+            raise InvalidUsage(NEEDS_NAME)
         del explicit["name"]
     try:
         prepared = prepare_job(
@@ -413,6 +415,8 @@ def _apply_options(
     if not options.get("name"):
         if "name" in fields:
             overrides["name"] = fields["name"]
+        elif fields.get("replace") or overrides.get("replace"):
+            raise InvalidUsage(NEEDS_NAME)
         else:
             overrides["name"] = new_name(command)
     if isinstance(fields.get("cron"), str):
@@ -453,7 +457,7 @@ def run(
 
     As with ssh, stdin is forwarded to the command, and `trimast run --tty -- bash` opens a shell.
     A command killed by a signal returns 128 + signal. The job is cancelled on Ctrl-C, or when the
-    terminal or the output pipe closes. Each run is a new job, so --name gets a random suffix.
+    terminal or the output pipe closes. Each run is a new job, so --name implies --replace.
 
     With --count or --array, show the progress, then the output of all instances, and return the
     first nonzero exit code. The usual options of srun and docker run, such as --mem, --time and
@@ -466,20 +470,23 @@ def run(
     if fetches and job.is_array:
         raise InvalidUsage("--fetch needs a single instance; for an array, use `trimast job fetch`")
     if options["name"]:  # Each run is a separate job, even under the same name.
-        job = job.with_fields(name=new_name([options["name"]]))
+        job = job.with_fields(replace=True)
     if is_dry_run:
         print_dry_run(masters, job)
         return
     pool = ConnectionPool()
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client, closing(pool):
-        try:
-            name = client.submit(job, print_summary)["name"]
-        except KeyboardInterrupt:
-            with suppress(Failed), cli_errors():  # The masters may not have the job yet.
-                client.cancel(job.verbatim["name"], "interrupted")
-            raise
+        submission = _submit_run(client, job)
+        name = pin_name(submission)
         watch = JobWatch(
-            masters, client, name, cancels=True, is_quiet=as_json, task_input=task_input, pool=pool
+            masters,
+            client,
+            submission["name"],
+            cancels=True,
+            is_quiet=as_json,
+            task_input=task_input,
+            pool=pool,
+            pinned_name=name,
         )
         exit_code = watch.wait()
         if as_json:
@@ -501,6 +508,27 @@ def run(
             if not exit_code:
                 _release_results(client, ended, files)
     click.get_current_context().exit(exit_code)
+
+
+def _submit_run(client: JobApi, job: JobRequest) -> Submission:
+    """Submit the job of `trimast run`, and cancel it if that is interrupted."""
+    name = job.verbatim["name"]
+    replaces = job.verbatim.get("replace")
+    try:
+        return client.submit(job, print_summary)
+    except InvalidRequest, MasterOutdated:
+        if not replaces:
+            raise
+        # Not all masters know `replace`. Any other error is raised again.
+        fields = {key: value for key, value in job.verbatim.items() if key != "replace"}
+        return _submit_run(client, job._replace(verbatim={**fields, "name": new_name([name])}))
+    except KeyboardInterrupt:
+        if replaces:  # The name may still mean the earlier job.
+            click.echo(f"trimast: {name} may have been submitted; see: trimast jobs", err=True)
+            raise
+        with suppress(Failed), cli_errors():  # The masters may not have the job yet.
+            client.cancel(name, "interrupted")
+        raise
 
 
 def _note_missing_project(job: JobRequest) -> None:

@@ -12,7 +12,7 @@ from trimast.jobs.api import key_of
 from trimast.jobs.locations import Location, locate
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
-from trimast.model.jobs.names import KEY_MARK, LAST, validate_job_name
+from trimast.model.jobs.names import LAST, spell_key, validate_job_name
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.client.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
 from trimast.net.client.http_peer import HttpPeer
@@ -128,8 +128,8 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
     with cli_errors(), masters.jobs() as client:
         try:
             name = parsed[1]
-            if parsed[3] and KEY_MARK not in name:  # A task id has the job's key.
-                name = f"{name}{KEY_MARK}1"
+            if parsed[3]:  # A task id has the job's key.
+                name = spell_key(name)
             found = locate(client, name, number)
         except NotFound, Conflict:
             return None

@@ -32,7 +32,8 @@ from trimast.jobs.fields import MapFields
 from trimast.jobs.job import Job, expand_signature
 from trimast.jobs.locations import locate
 from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
-from trimast.model.jobs.spec import JobSpec, parse_duration
+from trimast.model.jobs.formats import parse_duration
+from trimast.model.jobs.spec import JobSpec
 from trimast.model.specs import load_spec
 from trimast.net.client.uploads import RENEW_AFTER_S
 from trimast.net.errors import ClusterError

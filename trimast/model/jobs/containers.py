@@ -4,8 +4,9 @@ import re
 from collections.abc import Sequence
 
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Volume
+from trimast.model.jobs.formats import parse_terminal_size
 from trimast.model.jobs.image_reference import parse_image_reference
-from trimast.model.jobs.spec import JobSpec, parse_terminal_size
+from trimast.model.jobs.spec import JobSpec
 from trimast.model.specs import field_errors
 
 

@@ -89,7 +89,10 @@ class Dependency(Value):
     number: Annotated[int | None, Since(Rule.DEPEND_ON_INSTANCES)] = None
 
     def __str__(self) -> str:
-        name = name_of(self.job)
+        return self.describe(name_of(self.job))
+
+    def describe(self, name: str) -> str:
+        """Return the dependency as users write it, given the name of its job."""
         return name if self.number is None else f"{name}.{self.number}"
 
 
@@ -210,6 +213,7 @@ class JobPolicy(Value):
         max_unavailable: How many instances may be down after a planned stop; None for the default.
         is_shared: Whether the job belongs to the members of its role.
         time_limit_change: The latest `ChangeTimeLimit` of this version, or None.
+        takes_name: Whether its submission takes the name from the user's earlier job.
     """
 
     is_service: bool
@@ -234,6 +238,7 @@ class JobPolicy(Value):
     max_unavailable: Annotated[int | None, Since(Rule.PACE_UPDATES)] = None
     is_shared: Annotated[bool, Since(Rule.SHARED_JOBS)] = False
     time_limit_change: Annotated[TimeLimitChange | None, Since(Rule.CHANGE_TIME_LIMITS)] = None
+    takes_name: Annotated[bool, Since(Rule.REPLACE_JOBS)] = False
 
 
 class JobInfo(Value):

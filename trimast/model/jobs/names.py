@@ -1,7 +1,8 @@
 """Validation of job names, reserved names, and the keys that tell equal names apart.
 
 The key of a job is unique in its cluster. It is the job's name, or `NAME~2` and so on if another
-user has that name. `JobInfo.name`, task ids and all references between records have the key.
+user or a replaced job has that key. `JobInfo.name`, task ids and all references between records
+have the key.
 """
 
 import re
@@ -50,6 +51,11 @@ def parse_key(text: str) -> JobName:
     """Return the key that a text with a number stands for. The first one is the bare name."""
     number = _KEY_NUMBER.search(text)
     return JobName(name_of(text) if number and number[0] == f"{KEY_MARK}1" else text)
+
+
+def spell_key(key: str) -> str:
+    """Return the text that means the job with this key, even after another has taken its name."""
+    return key if KEY_MARK in key else f"{key}{KEY_MARK}1"
 
 
 def cron_job_of(run: JobName) -> JobName:

@@ -17,6 +17,7 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Strategy, Surge
 from trimast.model.jobs.containers import build_container
 from trimast.model.jobs.cron import Cron, check_cron
+from trimast.model.jobs.formats import parse_duration_or_never, parse_signal
 from trimast.model.jobs.grid import Grid
 from trimast.model.jobs.info import (
     Constraint,
@@ -47,8 +48,6 @@ from trimast.model.jobs.spec import (
     JobSpec,
     SecretSpec,
     UriSpec,
-    parse_duration_or_never,
-    parse_signal,
 )
 from trimast.model.jobs.validation import check_job
 from trimast.model.jobs.volume_syntax import parse_volumes
@@ -202,6 +201,7 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         max_unavailable=spec.update.max_unavailable,
         update=update,
         scale=scale,
+        takes_name=spec.replace,
     )
 
 

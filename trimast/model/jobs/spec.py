@@ -9,14 +9,12 @@ the field lists in docs/reference/jobs.md are generated: run
 # msgspec copies empty defaults for each instance.
 # ruff: noqa: RUF012
 
-import re
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
 from trimast.model.command import SCHEMES, URIS_MAX
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
 from trimast.model.jobs.choices import (
     CALLS_MAX,
     COUNT_MAX,
@@ -32,71 +30,18 @@ from trimast.model.jobs.choices import (
     Strategy,
     Surge,
 )
+from trimast.model.jobs.formats import Array, Duration, DurationOrNever, Signal, Size, TerminalSize
 from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.provenance import ProvenanceSpec
 from trimast.model.jobs.results import OUTPUTS_MAX
 from trimast.model.jobs.secrets import USES_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
-from trimast.model.specs import Spec, doc, string_format
-from trimast.model.units import (
-    AMOUNT_MAX,
-    DURATION_PATTERN,
-    SIZE_PATTERN,
-    duration_ms,
-    parse_size_mib,
-)
+from trimast.model.specs import Spec, doc
+from trimast.model.units import AMOUNT_MAX
 
 ALWAYS: Final = "always"
-NEVER: Final = "never"
 MAX_DELAY_MIN: Final = "1m"
-DURATION_MAX: Final = "365d"
-"""Limit of every duration of a job. The Mesos codec caps those of health checks at a year."""
-
-
-def parse_duration(text: str) -> int:
-    """Return a duration of a job in milliseconds. Raises ValueError."""
-    milliseconds = duration_ms(text)
-    if milliseconds > duration_ms(DURATION_MAX):
-        raise ValueError(f"must be at most {DURATION_MAX}, not {text.strip()!r}")
-    return milliseconds
-
-
-def parse_duration_or_never(text: str) -> int | None:
-    """Return the duration in milliseconds, or None for "never"."""
-    if text == NEVER:
-        return None
-    return parse_duration(text)
-
-
-_TERMINAL_PATTERN: Final = "([0-9]{1,4})x([0-9]{1,4})"
-
-
-def parse_terminal_size(text: str) -> tuple[int, int]:
-    """Return the rows and columns of a size such as `80x24`. Raises ValueError."""
-    found = re.fullmatch(_TERMINAL_PATTERN, text)
-    if found is None:
-        raise ValueError(f"{text[:40]!r} is not a valid terminal size (example: 80x24)")
-    return int(found[2]), int(found[1])
-
-
-def parse_signal(text: str) -> str:
-    """Return the full name of a signal such as `USR1`. Raises ValueError."""
-    name = f"SIG{text.removeprefix('SIG')}"
-    if name not in KILL_SIGNALS:
-        raise ValueError(f"must be one of {', '.join(KILL_SIGNALS)}, not {text[:40]!r}")
-    return name
-
-
-_SIGNAL_PATTERN: Final = f"^(SIG)?({'|'.join(name.removeprefix('SIG') for name in KILL_SIGNALS)})$"
-Signal = Annotated[str, string_format(_SIGNAL_PATTERN, parse_signal, "SIGUSR1")]
-TerminalSize = Annotated[str, string_format(f"^{_TERMINAL_PATTERN}$", parse_terminal_size, "80x24")]
-Array = Annotated[str, string_format(f"^{ARRAY_PATTERN}$", parse_array, "1-30,45")]
-Duration = Annotated[str, string_format(f"^{DURATION_PATTERN}$", parse_duration, "90s", "1h30m")]
-DurationOrNever = Annotated[
-    str, string_format(f"^({NEVER}|{DURATION_PATTERN})$", parse_duration_or_never, "90s", NEVER)
-]
-Size = Annotated[str, string_format(f"^{SIZE_PATTERN}$", parse_size_mib, "2G")]
 Count = Annotated[int, Meta(ge=1, le=COUNT_MAX)]
 ServiceCount = Annotated[int, Meta(ge=1, le=SERVICE_COUNT_MAX)]
 # `check_job` enforces these limits, with errors that give the reason.
@@ -636,6 +581,12 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         ScaleSpec | None,
         doc("Scale a service with its CPU use.", example={"min": 2, "max": 20, "cpu": 0.6}),
     ] = None
+    replace: Annotated[
+        bool,
+        doc(
+            "Take `name` from your earlier job, which continues and keeps its results as `NAME~N`."
+        ),
+    ] = False
 
 
 class ClientJobSpec(JobSpec, frozen=True, kw_only=True):

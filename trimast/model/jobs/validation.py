@@ -61,6 +61,8 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(
             "count: only a service without `gang` may have 0 instances; give it at least 1"
         )
+    if job.policy.takes_name and (job.policy.is_service or job.policy.cron is not None):
+        raise ValueError("replace: submitting a service or cron job again updates it, so omit this")
     _check_scale(job)
     if job.policy.cron is not None:
         _check_schedule(job)
