@@ -85,7 +85,7 @@ from trimast.master.registry.frameworks.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.cron import RunCronJob, TriggerCronJob
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.sizes import size_of_info
@@ -132,7 +132,7 @@ def on_command_requested(
     by = event.by
     is_enrolled = event.is_enrolled
     budget = None
-    if isinstance(command, SubmitJob | RetryWithVersion):
+    if isinstance(command, SubmitJob | RetryWithVersion | TriggerCronJob):
         access = state.registry.access
         grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
         budget = budget_for(state.settings, grant)
@@ -266,7 +266,7 @@ def on_command_decided(
         case HandOverJobs() | AdoptRules():  # `Rule.ONE_ROOT_FOR_MASTERS` begins with one.
             return on_handover_decided(state, event, now_ms) + _respond_to_operator(event)
         case RunCronJob() as command:
-            return on_cron_run_decided(state, command, now_ms)
+            return _respond_to_operator(event) + on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:
             on_hold_released(state, command, now_ms)
             return _respond_to_operator(event)

@@ -54,6 +54,7 @@ class PeriodicTask(IntEnum):
     COPY_CHECKPOINTS = auto()
     COPY_RESULTS = auto()
     SPREAD_SERVICES = auto()
+    COVER_AGENTS = auto()
 
 
 ON_DEMAND: Final = {
@@ -69,5 +70,6 @@ ON_DEMAND: Final = {
     PeriodicTask.COPY_CHECKPOINTS,
     PeriodicTask.COPY_RESULTS,
     PeriodicTask.SPREAD_SERVICES,
+    PeriodicTask.COVER_AGENTS,
 }
 """The tasks that are scheduled only by the event that gives them work."""

@@ -32,7 +32,6 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.cohorts import Band, Cohort
 from trimast.master.registry.jobs.dependencies import pending_dependencies
-from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import Participant
 from trimast.master.registry.services.targets import split_by_version
 from trimast.master.registry.state import RegistryState
@@ -244,7 +243,7 @@ def _read_next_head(state: LeaderState, band: Band, now_ms: int) -> None:
     unopened = state.jobs.inheritance.unopened[band]
     for _ in range(min(SKIPPED_PER_JOB, len(unopened))):
         _, cohort = unopened.pop()
-        if not _is_dormant(state.registry.jobs, cohort):
+        if not _is_dormant(state.registry, cohort):
             _read_head(state, cohort, now_ms)
             return
 
@@ -256,18 +255,18 @@ def _read_head(state: LeaderState, cohort: Cohort, now_ms: int) -> None:
         update_jobs(state, (head,), now_ms)
 
 
-def _is_dormant(jobs: JobsState, cohort: Cohort) -> bool:
+def _is_dormant(registry: RegistryState, cohort: Cohort) -> bool:
     """Return whether all members wait for a release or a dependency, which will requeue them."""
     if cohort.is_held:
         return True
     if not cohort.policy.after:
         return False
-    indexes = jobs.census.members_of(cohort)
+    indexes = registry.jobs.census.members_of(cohort)
     if not indexes:
         return True
     # A dependency may have been submitted again, and then holds up only the younger members.
     oldest = min(indexes, key=indexes.__getitem__)
-    pending = pending_dependencies(jobs, jobs.records[oldest])
+    pending = pending_dependencies(registry, registry.jobs.records[oldest])
     # The end of a single instance requeues only the jobs that have been read.
     return any(dependency.number is None for dependency in pending)
 

@@ -45,6 +45,7 @@ from trimast.master.leader.scheduler.prefetch import revoke_overdue_prefetches
 from trimast.master.leader.scheduler.queue_updates import requeue_jobs, retry_instances
 from trimast.master.leader.scheduler.reservations import maintain_reservations
 from trimast.master.leader.services.autoscaler import scale_services
+from trimast.master.leader.services.every_agent import cover_agents
 from trimast.master.leader.services.rolling_updates import advance_rolling_updates
 from trimast.master.leader.services.spreading import spread_services
 from trimast.master.leader.services.surges import advance_surges
@@ -146,6 +147,7 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.ADVANCE_SURGES: advance_surges,
     PeriodicTask.SCALE_SERVICES: scale_services,
     PeriodicTask.SPREAD_SERVICES: spread_services,
+    PeriodicTask.COVER_AGENTS: cover_agents,
     PeriodicTask.SCALE_POOLS: scale_pools,
     PeriodicTask.RUN_CRON_JOBS: run_cron_jobs,
     PeriodicTask.MAINTAIN_RESERVATIONS: maintain_reservations,

@@ -1,6 +1,7 @@
 """The rules for a command that carries a user's request; see `request_outcomes.py`."""
 
 from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.cron import TriggerCronJob, find_last_run
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, ScaleJob, SubmitJob
@@ -79,6 +80,8 @@ def _find_revision(state: RegistryState, command: Command) -> JobRevision | None
             name = command.info.name
         case ControlJob() | ScaleJob() | StopInstances() | ChangeTimeLimit():
             name = command.job
+        case TriggerCronJob():
+            name = find_last_run(state.jobs, command.job)
         case ForgetJobs(jobs=((name, _),)):
             pass
         case _:

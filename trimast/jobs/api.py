@@ -244,6 +244,11 @@ class JobApi:
         submission: Submission = self.api.write("POST", path, {"count": count})
         return submission
 
+    def trigger(self, name: str) -> Submission:
+        """Start a run of a cron job now, and return the `Submission` of that run."""
+        submission: Submission = self.api.write("POST", f"{_path(self.resolve(name))}/trigger")
+        return submission
+
     def set_time_limit(self, name: str, time_limit: str) -> JobActionResult:
         """Change the time limit of the running and all later attempts of a job."""
         path = f"{_path(self.resolve(name))}/time-limit"

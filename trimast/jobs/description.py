@@ -4,6 +4,7 @@ import os
 import re
 import reprlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import date
 from functools import cache
 from itertools import count
 from pathlib import Path
@@ -30,12 +31,14 @@ RESERVED_BY_MAP: Final = (
     "cron",
     "oom_policy",
     "replace",
+    "every_agent",
 )
 """The fields that `map` sets itself, or that do not apply to calls."""
 RESERVED_BY_DASK: Final = (
     "array",
     "count",
     "cron",
+    "every_agent",
     "gang",
     "grid",
     "items",
@@ -186,6 +189,8 @@ def _check(field: str, value: Any) -> None:
         case list() | tuple():
             for item in value:
                 _check(field, item)
+        case date() if field == "begin":
+            pass
         case None | bool() | int() | float():
             pass
         case _:

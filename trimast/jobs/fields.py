@@ -4,6 +4,7 @@ Generated from `JobSpec` by `python -m trimast.cli.job.option_generator`. Do not
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
 from typing import Literal, Required, SupportsFloat, TypedDict
 
 
@@ -251,11 +252,14 @@ class _CommonFields(TypedDict, total=False):
     """Maximum number of instances on one agent. Range: 1 to 10000. Default: no limit."""
     after: list[str] | tuple[str, ...] | None
     """Dependencies: jobs, or instances such as `JOB.3`, that must succeed before this job starts.
-    `JOB:any` may also fail."""
+    `JOB:any` may also fail. A service must be healthy instead."""
     update: UpdateFields | None
     """Pace of the rolling updates of a service."""
     scale: ScaleFields | None
     """Scale a service with its CPU use. Example: `{"min": 2, "max": 20, "cpu": 0.6}`."""
+    begin: str | datetime | None
+    """Earliest start, in ISO 8601 with a zone. Clients also take a local time such as `18:00` or
+    `Fri 18:00`, and the forms of sbatch such as `now+2hours`. Example: `"2030-01-31T18:00Z"`."""
     files: str | Sequence[str] | None
     """Files and directories to upload into each sandbox."""
     exclude: str | Sequence[str] | None
@@ -323,6 +327,9 @@ class JobFields(_CommonFields, total=False):
     replace: bool | None
     """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
     Default: `false`."""
+    every_agent: bool | None
+    """Run one instance of a service on every agent that meets its requirements. Default:
+    `false`."""
 
 
 class MapFields(_CommonFields, total=False):

@@ -413,6 +413,12 @@ class Job:
         """Change the number of instances of a service, without waiting for them."""
         warn_about(self._checked.scale(self.reference, count))
 
+    def trigger(self) -> Job:
+        """Start a run of a cron job now, and return that run."""
+        run = self._checked.trigger(self.reference)
+        warn_about(run)
+        return Job(run["name"], self.masters, run["index"])
+
     def wait_for_rollout(self, timeout: float | None = None) -> None:
         """Block until all instances of a service run its newest version and are healthy.
 

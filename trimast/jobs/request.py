@@ -6,10 +6,17 @@ A submission takes five steps: `parse_job`, `make_plan`, `settle_needs`, `upload
 
 import os
 from collections.abc import Mapping, Sequence
+from datetime import date, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from trimast.jobs.description import NONE, as_list, check_client_fields, validate_utf8
+from trimast.jobs.description import (
+    NONE,
+    BadDescription,
+    as_list,
+    check_client_fields,
+    validate_utf8,
+)
 from trimast.model.jobs.braces import escape
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.threads import OPENMP_LIMIT, THREAD_VARIABLES
@@ -199,6 +206,8 @@ def parse_job(fields: Mapping[str, Any], *, is_local: bool = False) -> JobReques
         BadDescription: A field that the client rewrites or removes has the wrong type.
     """
     check_client_fields(fields)
+    if isinstance(fields.get("begin"), str | date):
+        fields = {**fields, "begin": _resolve_begin(fields["begin"])}
     checkpoint = fields.get("checkpoint")
     has_items = any(map(fields.get, ("items", "array", "grid")))
     job = JobRequest(
@@ -234,6 +243,16 @@ def parse_job(fields: Mapping[str, Any], *, is_local: bool = False) -> JobReques
         # The instances of a sweep would overwrite each other's results.
         return job._replace(is_local=False)
     return job
+
+
+def _resolve_begin(given: str | date) -> str:
+    """Return a `begin` with a zone, because only this machine knows the zone of the user."""
+    from trimast.model.times import resolve_begin  # Few jobs need it.
+
+    try:
+        return resolve_begin(given, datetime.now())
+    except ValueError as error:
+        raise BadDescription(f"begin: {error}") from None
 
 
 def _is_in_project() -> bool:

@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
 from enum import Enum, auto
 from typing import Any, Final, TypeVar
 
@@ -207,6 +208,7 @@ class Request:
         self._set(
             time_limit=self.parse("time", _parse_time),
             after=self._list_dependencies(),
+            begin=self.parse("begin", _parse_begin),
             cwd=self.parse("chdir", str),
             priority=self.parse("nice", _nice_to_priority),
             at_most_once=is_at_most_once,
@@ -321,6 +323,12 @@ def _parse_time(text: str) -> str | None:
     if not duration_ms(text):
         return None
     return text
+
+
+def _parse_begin(text: str) -> str:
+    from trimast.model.times import resolve_begin  # Few jobs need it.
+
+    return resolve_begin(text, datetime.now())
 
 
 def _parse_dependencies(text: str) -> list[str]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from trimast.master.api.jobs.cron_routes import CronRoutes
 from trimast.master.api.jobs.result_routes import ResultRoutes
 from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
@@ -18,6 +19,7 @@ def build_job_routes(
     """Return the owners of the routes that submit and change jobs."""
     return [
         JobRoutes(changes, hold_files, policy),
+        CronRoutes(),
         ResultRoutes(),
         RetryRoutes(hold_files),
         TimeLimitRoutes(),

@@ -12,7 +12,7 @@ def validate_restart(call: Call, job: JobRecord, name: str) -> str | None:
     if job.cancelled:
         return f"it is being cancelled; afterwards, run: trimast job retry {name}"
     if job.schedule is not None:
-        return "it is a cron job; name one of its runs"
+        return f"it is a cron job; name one of its runs, or start one: trimast job trigger {name}"
     if job.held:
         return f"it is held, so nothing would start again; first run: trimast job release {name}"
     # The restart of a service also dismisses a failed update.

@@ -15,6 +15,7 @@ from trimast.master.leader.services.health import is_known_up
 from trimast.master.leader.services.replacements import replace_instances
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.agents import DrainAgent
+from trimast.master.registry.cluster.pools import has_own_tasks
 from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.records import AgentRecord, Drain, MachineId, TaskRecord
@@ -95,6 +96,8 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     overdue: list[InstanceId] = []
     limit = STOPPED_MAX
     jobs = state.registry.jobs
+    # A service on every agent, such as a log collector, is the last to leave.
+    is_vacated = not has_own_tasks(state.registry, agent.agent_id)
     for task in state.registry.tasks_of_agent(agent.agent_id):
         if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
@@ -103,12 +106,12 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
         is_overdue = _is_due(state, agent.drain, task, now_ms)
         if task.framework_id == JOBS:
             instance_id = task.instance_id
-            if is_overdue:
+            policy = jobs.records[instance_id.job].info.policy
+            can_move = policy.is_service and not policy.is_on_every_agent
+            if is_overdue or is_vacated:
                 overdue.append(instance_id)
                 limit -= 1
-            elif jobs.records[instance_id.job].info.policy.is_service and not jobs.is_outgoing(
-                instance_id
-            ):
+            elif can_move and not jobs.is_outgoing(instance_id):
                 moving.setdefault(instance_id.job, []).append(instance_id.number)
         elif is_overdue:
             order = RequestKill(task.framework_id, task.info.task_id, None)

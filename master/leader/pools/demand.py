@@ -27,6 +27,7 @@ from trimast.master.leader.scheduler.ready_agents import update_agent_index
 from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord, Stage
+from trimast.master.registry.cluster.pools import has_own_tasks
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import AgentRecord, AgentState
@@ -145,7 +146,7 @@ def _is_coming(state: LeaderState, machine: PoolMachine) -> bool:
     status = state.agents.status(machine.id)
     if not status.is_connected or Condition.STALLED in status.conditions:
         return False
-    if state.registry.number_holding_on(machine.id):
+    if has_own_tasks(state.registry, machine.id):
         return False
     is_registering = machine.stage is Stage.ACTIVE and not status.takes_orders
     return is_registering or machine.stage is Stage.DRAINING
@@ -158,6 +159,8 @@ def _place_job(
     record = state.registry.jobs.records.get(name)
     if record is None or record.held:
         return
+    if record.info.policy.is_on_every_agent:
+        return  # A new machine would only add another instance.
     if state.registry.drills.is_canary(name):
         trial.can_help = True  # The next job of its class may need a machine.
         return

@@ -25,7 +25,13 @@ from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord, Stage
-from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, has_data, is_in_use
+from trimast.master.registry.cluster.pools import (
+    MoveMachine,
+    RequestMachines,
+    has_data,
+    has_own_tasks,
+    is_in_use,
+)
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import AgentRecord
 from trimast.master.registry.results.holders import has_other_holder, list_groups_on
@@ -253,11 +259,13 @@ def _examine_agent(
         return _move(state, machine, Stage.ACTIVE, "an operator has activated it", now_ms)
     if machine.stage is Stage.ACTIVE and not is_idle:
         return []  # An operator has drained it.
-    is_needed = is_in_use(state.registry, machine.id) or _keeps_results(state, machine, now_ms)
+    is_needed = _is_used(state.registry, machine.id) or _keeps_results(state, machine, now_ms)
     is_wanted = machine.id in memory.demand.wanted or serving < info.min
     if machine.stage is Stage.DRAINING and serving < info.max and (is_needed or is_wanted):
         return _move(state, machine, Stage.ACTIVE, "it is needed again", now_ms)
-    if is_needed or _keeps_checkpoints(state, machine, now_ms):
+    if is_needed or is_in_use(state.registry, machine.id):
+        return []
+    if _keeps_checkpoints(state, machine, now_ms):
         return []
     reason = f"drained and idle{_describe_loss(_find_losses(state, machine.id, now_ms))}"
     # A launch may be committed before this command, so the registry checks for tasks again.
@@ -287,10 +295,15 @@ def _measure_idle_ms(state: LeaderState, machine: PoolMachine, now_ms: int) -> i
     """Return for how long a machine has been neither used nor wanted, or None if it is."""
     memory = state.pools
     is_wanted = machine.id in memory.demand.wanted and machine.stage is not Stage.DRAINING
-    if is_wanted or is_in_use(state.registry, machine.id):
+    if is_wanted or _is_used(state.registry, machine.id):
         note_use(state, machine.id)
         return None
     return now_ms - memory.idle_since_ms.setdefault(machine.id, now_ms)
+
+
+def _is_used(registry: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether a machine has work. A service on every agent does not keep it."""
+    return has_data(registry, agent_id) or has_own_tasks(registry, agent_id)
 
 
 def note_use(state: LeaderState, agent_id: AgentId) -> None:

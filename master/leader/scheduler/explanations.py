@@ -24,7 +24,7 @@ from trimast.model.resource_kind import kinds_in
 from trimast.model.resources import Resources, milli_text
 from trimast.model.status import BRAKE_REMEDY
 from trimast.model.strings import pluralize
-from trimast.model.units import duration_text, format_clock, format_duration
+from trimast.model.units import duration_text, format_clock, format_duration, format_timestamp
 
 HolderOf = Callable[[AgentId, str], str]
 
@@ -52,6 +52,7 @@ class Queue(Struct, frozen=True):
         avoided: The agents that all waiting instances avoid until `avoided_until_ms`.
         pools: What the pools do for the job.
         can_grow: Whether pools can add enough machines for the job to start.
+        is_early: Whether its `begin` has yet to come.
     """
 
     jobs_ahead: int
@@ -75,6 +76,7 @@ class Queue(Struct, frozen=True):
     pools: tuple[str, ...] = ()
     can_grow: bool = False
     fails_at_ms: int | None = None
+    is_early: bool = False
 
 
 def describe_needs(job: JobInfo) -> str:
@@ -101,7 +103,7 @@ def explain(
     waiting = 0 if job.cancelled else job.unstarted + retrying
     away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
     yield (
-        f"{name}: {running - queue.unreachable} of {pluralize(info.count, 'instance')} "
+        f"{name}: {running - queue.unreachable} of {pluralize(job.number_wanted, 'instance')} "
         f"running, {away}{waiting + queue.prefetched} waiting; each needs "
         f"{describe_needs(info)}"
     )
@@ -132,6 +134,8 @@ def explain(
         yield f"  it was cancelled: {job.cancelled}"
     elif job.held:
         yield f"  it is held: {job.held}. Release it: trimast job release {name}"
+    elif queue.is_early:
+        yield f"  it is waiting until its `begin`, {format_timestamp(info.policy.begin_ms)}"
     elif queue.waits_for:
         yield f"  it is waiting for dependencies: {', '.join(queue.waits_for)}"
     elif queue.update_waits:

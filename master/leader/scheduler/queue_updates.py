@@ -30,6 +30,7 @@ from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.cohorts import find_cohort
 from trimast.master.registry.jobs.dependencies import (
     is_blocked,
+    is_healthy,
     pending_dependencies,
     pending_inputs,
     validate_dependencies,
@@ -49,6 +50,8 @@ AGENTS_PER_NEED: Final = 3
 """Reading a need in the queue counts as comparing this many agents."""
 DRIFT_MAX: Final = 0.1
 """Many classes are ordered anew only when a total of the cluster has changed by this fraction."""
+BEGIN_CHECKED_EVERY_MS: Final = 600_000
+"""The longest wait for a `begin` without a check, because the wall clock may be adjusted."""
 RECLAIM_OFFERS_AFTER_MS: Final = 100
 """How long a new job waits for free resources before it is compared with open offers."""
 
@@ -70,7 +73,7 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
                 state.schedule_by(PeriodicTask.RECLAIM_OFFERS, due_ms, now_ms)
         if name in scheduler.waiting.watched_numbers:
             _release_watchers_of_instances(state, name, now_ms)
-        if (job is None or job.ended_at_ms is not None) and name in jobs.dependents:
+        if name in jobs.dependents and (job is None or _may_release(state, job)):
             _release_dependents(state, name, now_ms)
         if job is not None and job.awaits_copies:
             examine_soon(state, name, now_ms)
@@ -80,6 +83,16 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
             state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     if scheduler.reservations.has_released:
         state.offer_soon((), now_ms)
+
+
+def _may_release(state: LeaderState, job: JobRecord) -> bool:
+    """Return whether a job has finished, or is a healthy service for which others wait."""
+    if job.ended_at_ms is not None:
+        return True
+    if not job.info.policy.is_service:
+        return False
+    is_awaited = Dependency(job.info.name) in state.jobs.waiting.watchers
+    return is_awaited and is_healthy(state.registry, job)
 
 
 def _release_dependents(state: LeaderState, name: JobName, now_ms: int) -> None:
@@ -130,6 +143,8 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     scheduler.track(name)
     if name in scheduler.spreading:
         state.reschedule(PeriodicTask.SPREAD_SERVICES, now_ms, is_more=False)
+    if name in scheduler.on_every_agent:
+        state.reschedule(PeriodicTask.COVER_AGENTS, now_ms, is_more=False)
     census = state.registry.jobs.census
     if successor := scheduler.inheritance.replace_head(census, name, scheduler.starts.numbers):
         update_jobs(state, (successor,), now_ms)
@@ -205,14 +220,20 @@ def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
     scheduler = state.jobs
     jobs = state.registry.jobs
     name = job.info.name
-    if is_blocked(jobs, job) or pending_inputs(jobs, job):
-        pending = pending_dependencies(jobs, job) or pending_inputs(jobs, job)
+    if is_blocked(state.registry, job) or pending_inputs(jobs, job):
+        pending = pending_dependencies(state.registry, job) or pending_inputs(jobs, job)
         if pending and not job.held:
             newest = max(pending, key=lambda dependency: jobs.records[dependency.job].index)
             scheduler.waiting.watch(name, newest)  # It is likely to finish last.
+            if jobs.records[newest.job].info.policy.is_service:
+                scheduler.waiting.back_off(name)  # It also becomes healthy if its agent returns.
         if validate_dependencies(jobs, job) is not None and not job.cancelled:
             scheduler.backlog.doomed[name] = None
             state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
+        return False
+    if job.info.policy.begin_ms and job.is_early(state.wall_ms(now_ms)):
+        wait_ms = min(job.info.policy.begin_ms - state.wall_ms(now_ms), BEGIN_CHECKED_EVERY_MS)
+        scheduler.waiting.set_retry(name, state.clock_ms(now_ms) + wait_ms)
         return False
     versions = split_by_version(jobs, job)
     due = [

@@ -52,8 +52,8 @@ def _estimate_last_activity(registry: RegistryState, job: JobRecord) -> int:
 
 
 def _find_release(jobs: JobsState, job: JobRecord) -> int:
-    """Return when a job was submitted, or when its last dependency finished."""
-    since_ms: int = job.submitted_clock_ms
+    """Return when a job was submitted, or else its `begin` or the end of its last dependency."""
+    since_ms = max(job.submitted_at_ms, job.info.policy.begin_ms) - job.submit_skew_ms
     for dependency in job.info.policy.after:
         record = jobs.find(dependency.job)
         if record is None:

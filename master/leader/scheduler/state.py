@@ -1,5 +1,6 @@
 """Assembles the scheduler's memory from its parts, and has the operations that span several."""
 
+from collections.abc import Iterator
 from itertools import chain, islice, takewhile
 from typing import Final
 
@@ -27,6 +28,7 @@ from trimast.master.leader.services.memory.rollouts import Rollouts, SurgeClocks
 from trimast.master.leader.services.memory.scaling_history import ScalingHistory
 from trimast.master.leader.services.memory.spreading import Spreading
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import Instance, JobRecord
@@ -55,6 +57,8 @@ class JobScheduler(Struct):
         paces: The measured instance duration of each running job.
         scaling: The services with `scale`, in the order of their next examination.
         spreading: The services with several instances and `spread`, in the same kind of order.
+        on_every_agent: The services with `every_agent`.
+        coverage_round: The remaining steps of their examination, or None between two rounds.
         peers: The fence and the addresses of the most recently started gang.
         changes: The fence and the checkpoints to merge of the most recently resumed gang.
         inputs: The inputs of recently started jobs.
@@ -95,6 +99,8 @@ class JobScheduler(Struct):
     scaling: dict[JobName, ScalingHistory] = field(default_factory=dict)
     spreading: dict[JobName, Spreading] = field(default_factory=dict)
     cron: CronTimes = field(default_factory=CronTimes)
+    on_every_agent: dict[JobName, None] = field(default_factory=dict)
+    coverage_round: Iterator[list[Command]] | None = None
 
     # Caches for the orders that agents get.
     peers: tuple[int, tuple[str, ...]] = (0, ())
@@ -146,6 +152,8 @@ class JobScheduler(Struct):
         elif name not in self.scaling:
             self.scaling[name] = ScalingHistory()
         policy = job.info.policy
+        if policy.is_on_every_agent:
+            self.on_every_agent[name] = None
         if not policy.is_service or policy.strategy is not Strategy.SPREAD or job.info.count < 2:
             self.spreading.pop(name, None)
         elif name not in self.spreading:
@@ -164,6 +172,7 @@ class JobScheduler(Struct):
         self.rollouts.forget(name)
         self.scaling.pop(name, None)
         self.spreading.pop(name, None)
+        self.on_every_agent.pop(name, None)
         self.cron.forget(name)
 
     def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:

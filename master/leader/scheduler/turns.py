@@ -215,7 +215,7 @@ class _JobFinder:
             job is None
             or job.held
             or job.cancelled
-            or is_blocked(jobs, job)
+            or is_blocked(self._state.registry, job)
             or pending_inputs(jobs, job)
         ):
             # The job has not been requeued since that change. Its class needs another head.

@@ -43,7 +43,7 @@ def count_stoppable(state: LeaderState, job: JobInfo) -> int:
     numbers = [number for number in jobs.instances.get(job.name, ()) if number < job.count]
     down = [number for number in numbers if not _is_available(state, job.name, number)]
     if job.policy.max_unavailable is not None:
-        unstarted = job.count - len(numbers)
+        unstarted = jobs.records[job.name].number_wanted - len(numbers)
         return job.policy.max_unavailable - len(down) - unstarted
     # By default, neither instances that never had room nor workers between two runs block a stop.
     stoppable = job.policy.update.max_parallel

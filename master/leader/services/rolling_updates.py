@@ -79,6 +79,8 @@ def on_job_changed(
         state.jobs.failing.forget(name)  # Agents that failed the previous version may run this one.
     if job is not None and job.has_surplus:
         stop_later(state, name, now_ms)
+    if name in state.jobs.on_every_agent:
+        state.schedule_by(PeriodicTask.COVER_AGENTS, now_ms, now_ms)
     # The limits under which these tasks were prefetched may have changed.
     return revoke_prefetched(state.agents, prefetched_tasks(state.registry, name))
 

@@ -15,6 +15,7 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.registration import RemoveFramework
 from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.command import validate_start
+from trimast.master.registry.jobs.cron import TriggerCronJob
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.retries import RetryWithVersion
@@ -34,6 +35,7 @@ OWNED_COMMANDS: Final = (
     SubmitJob,
     ControlJob,
     ScaleJob,
+    TriggerCronJob,
     ChangeTimeLimit,
     MarkFetched,
     ForgetJobs,
@@ -78,7 +80,7 @@ def validate_access(
             if error is None and isinstance(command, RetryWithVersion):
                 return validate_stored_files(state, command.info, user)
             return error
-        case ChangeTimeLimit():
+        case ChangeTimeLimit() | TriggerCronJob():
             # A user who may no longer use the role must not prolong their work in it.
             error = validate_permission(user, grant, Verb.CONTROL, state.jobs.owner_of(command.job))
             job = state.jobs.records.get(command.job)

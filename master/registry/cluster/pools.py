@@ -194,6 +194,17 @@ def is_in_use(state: RegistryState, agent_id: AgentId) -> bool:
     return has_data(state, agent_id) or state.number_holding_on(agent_id) > 0
 
 
+def has_own_tasks(state: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether an agent has tasks besides those of the services that run on every agent."""
+    others = state.number_holding_on(agent_id)
+    for name, count in state.jobs.census.tasks_on.get(agent_id, {}).items():
+        job = state.jobs.records.get(name)
+        if job is None or not job.info.policy.is_on_every_agent:
+            return True
+        others -= count
+    return others > 0
+
+
 def has_data(state: RegistryState, agent_id: AgentId) -> bool:
     """Return whether an agent has reservations or volumes."""
     return agent_id in state.reserved or bool(state.volumes.get(agent_id))

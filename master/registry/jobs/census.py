@@ -181,7 +181,8 @@ def _assess(job: JobRecord | None, *, has_retries: bool) -> tuple[int, _Standing
     if job is None or job.ended_at_ms is not None:
         return 0, None
     unstarted = job.unstarted
-    is_untried = not (job.next or job.held or job.info.policy.after or job.schedule)
+    is_deferred = job.info.policy.after or job.info.policy.begin_ms or job.schedule
+    is_untried = not (job.next or job.held or is_deferred)
     return unstarted, _Standing(
         index=job.index,
         cohort=find_cohort(job),

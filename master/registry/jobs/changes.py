@@ -22,6 +22,7 @@ from trimast.model.releases import Rule
 _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
+    "is_on_every_agent": "every_agent",
     "is_shared": "shared",
     "after": "after",
     "input_from": "input_from",
@@ -39,7 +40,7 @@ def change_job(
     pulls: bool = False,
     pinned_image: str = "",
 ) -> Outcome:
-    error = _validate_role(state, job, info) or _validate_change(job, info)
+    error = _validate_role(state, job, info) or _validate_change(job, info, at_ms)
     if error is not None:
         return refused(RefusalReason.JOB_EXISTS, error)
     if job.schedule is not None:
@@ -134,7 +135,7 @@ def _validate_role(state: RegistryState, job: JobRecord, info: JobInfo) -> str |
     )
 
 
-def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
+def _validate_change(job: JobRecord, info: JobInfo, at_ms: int) -> str | None:
     name = info.name
     hint = f"choose a new name, or cancel the job and then run: trimast job forget {name}"
     for attribute, field in _FIXED.items():
@@ -145,6 +146,8 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
         return f"there is a job {name} {preposition} `cron`; {hint}"
     if info.policy.cron is not None:
         return None
+    if job.next and info.policy.begin_ms > max(at_ms, job.info.policy.begin_ms):
+        return f"begin: {name} has started already; leave that out, or choose a new name"
     if info.policy.is_gang and info.count != job.info.count:
         return f"there is a gang job {name} with another `count`; {hint}"
     if info.policy.is_service:

@@ -5,7 +5,7 @@ would do that too, but one leader whose clock is years ahead would then stop the
 """
 
 from datetime import UTC, datetime
-from typing import Final
+from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
@@ -70,43 +70,97 @@ class RunCronJob(JobCommand):
         schedule = replace(schedule, handled=_add_span(schedule.handled, latest))
         if state.follows(Rule.COUNT_SKIPPED_RUNS):
             schedule = replace(schedule, succeeded_at_ms=find_last_success(state.jobs, schedule))
-        runs = [name for name in schedule.runs if name in state.jobs.records]
-        active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
-        name = run_name(self.job, self.due_ms)
-        overlap = job.info.policy.cron.overlap if job.info.policy.cron is not None else Overlap.SKIP
-        error = None
-        if (active and overlap is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
-            error = EARLIER_RUN
-        elif commit.budget is not None:
-            error = validate_budget(state, job.owner, commit.budget, size_of_info(job.info))
-            error = error or validate_retention(state, job.owner, job.info)
-        if error is not None:
-            schedule = replace(
-                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skip_reason=error
-            )
+        schedule = replace(schedule, last_due_ms=self.due_ms)
+        if error := _validate_run(state, job, commit):
+            schedule = replace(schedule, skipped_ms=self.due_ms, skip_reason=error)
             if state.follows(Rule.COUNT_SKIPPED_RUNS):
                 schedule = replace(schedule, skips=schedule.skips + 1)
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
-        if overlap is Overlap.REPLACE:
-            for active_name in active:
-                earlier = state.jobs.records[active_name]
-                replaced = earlier.cancelled or f"{name} takes its place"
-                state.jobs.put(replace(earlier, cancelled=replaced), commit.at_ms)
-        if name not in state.jobs.records:
-            info = replace(job.info, name=name).with_policy(cron=None)
-            run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
-            run = replace(run, submitter=job.submitter)
-            run = run.starting_at(state.restore.first_attempt)
-            run = with_open_pin(replace(run, uses_home=job.uses_home))
-            state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
-            runs.append(name)
-        schedule = replace(_prune_runs(state, schedule, runs), last_due_ms=self.due_ms, skips=0)
-        _put(state.jobs, job, schedule, commit.at_ms)
+        _add_run(state, job, replace(schedule, skips=0), run_name(self.job, self.due_ms), commit)
         return APPLIED
 
     def __str__(self) -> str:
         return f"run job {run_name(self.job, self.due_ms)}"
+
+
+class TriggerCronJob(RunCronJob):
+    """Submits a run that a user has requested at `due_ms`. The schedule stays as it is."""
+
+    SINCE: ClassVar[int] = Rule.TRIGGER_CRON_JOBS
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None or job.schedule is None:
+            return refused(RefusalReason.INVALID, f"{self.job} is not a cron job")
+        error = _validate_run(state, job, commit)
+        if job.held or job.cancelled:
+            error = "it is held or cancelled"
+        elif job.is_enrolled:
+            error = validate_start(job.owner, state.access.grant_of(job.owner), job) or error
+        if error is not None:
+            return refused(RefusalReason.JOB_EXISTS, f"no run was started: {error}")
+        # The seconds tell it from the scheduled run of this minute.
+        minute = run_name(self.job, self.due_ms).removesuffix("Z")
+        first = self.due_ms // 1000 % 60
+        names = (JobName(f"{minute}:{second % 60:02}Z") for second in range(first, first + 60))
+        name = next((name for name in names if state.jobs.find(name) is None), None)
+        if name is None:
+            return refused(RefusalReason.JOB_EXISTS, "it has run 60 times in this minute; wait")
+        _add_run(state, job, job.schedule, name, commit)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"trigger job {self.job}"
+
+
+def _list_active(jobs: JobsState, job: JobRecord) -> list[JobRecord]:
+    runs = () if job.schedule is None else job.schedule.runs
+    return [run for run in map(jobs.records.get, runs) if run and run.ended_at_ms is None]
+
+
+def _overlap_of(job: JobRecord) -> Overlap:
+    cron = job.info.policy.cron
+    return Overlap.SKIP if cron is None else cron.overlap
+
+
+def _validate_run(state: RegistryState, job: JobRecord, commit: Commit) -> str | None:
+    """Return why a cron job can have no further run at the moment, or None."""
+    active = _list_active(state.jobs, job)
+    if (active and _overlap_of(job) is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
+        return EARLIER_RUN
+    if commit.budget is None:
+        return None
+    error = validate_budget(state, job.owner, commit.budget, size_of_info(job.info))
+    return error or validate_retention(state, job.owner, job.info)
+
+
+def _add_run(
+    state: RegistryState, job: JobRecord, schedule: CronState, name: JobName, commit: Commit
+) -> None:
+    """Submit a run, and store the cron job with this schedule and that run."""
+    runs = [run for run in schedule.runs if run in state.jobs.records]
+    if _overlap_of(job) is Overlap.REPLACE:
+        for earlier in _list_active(state.jobs, job):
+            replaced = earlier.cancelled or f"{name} takes its place"
+            state.jobs.put(replace(earlier, cancelled=replaced), commit.at_ms)
+    if name not in state.jobs.records:
+        info = replace(job.info, name=name).with_policy(cron=None)
+        run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
+        run = replace(run, submitter=job.submitter)
+        run = run.starting_at(state.restore.first_attempt)
+        run = with_open_pin(replace(run, uses_home=job.uses_home))
+        state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
+        runs.append(name)
+    _put(state.jobs, job, _prune_runs(state, schedule, runs), commit.at_ms)
+
+
+def find_last_run(jobs: JobsState, name: JobName) -> JobName:
+    """Return the newest run of a cron job, or else the name itself."""
+    job = jobs.records.get(name)
+    if job is None or job.schedule is None or not job.schedule.runs:
+        return name
+    return job.schedule.runs[-1]
 
 
 def find_last_success(jobs: JobsState, schedule: CronState) -> int:

@@ -6,22 +6,45 @@ from typing import Final
 from trimast.master.registry.jobs.attempts import Whereabouts
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.services.readiness import serving_task
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import Dependency, JobInfo
 from trimast.model.jobs.results import INPUT_INSTANCES_MAX, Holder, InputSource, JobInput
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import Rule
 
 _FORGOTTEN: Final = "the masters no longer know its attempts; submit it again"
 _OUTCOMES: Final = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}
 
 
-def pending_dependencies(jobs: JobsState, job: JobRecord) -> list[Dependency]:
-    """Return the dependencies that have not finished. A job that has started waits for none."""
-    return [
-        dependency
-        for dependency, other in _dependencies(jobs, job, only_required=False)
-        if other is not None and jobs.find_outcome(other, dependency.number) is None
-    ]
+def pending_dependencies(state: RegistryState, job: JobRecord) -> list[Dependency]:
+    """Return the dependencies that a job waits for. A job that has started waits for none."""
+    pending: list[Dependency] = []
+    for dependency, other in _dependencies(state.jobs, job, only_required=False):
+        if other is None or state.jobs.find_outcome(other, dependency.number) is not None:
+            continue
+        if not (awaits_health(state, dependency) and is_healthy(state, other, dependency.number)):
+            pending.append(dependency)
+    return pending
+
+
+def awaits_health(state: RegistryState, dependency: Dependency) -> bool:
+    """Return whether the dependency on a listed job is met by its health, and not by its end."""
+    is_service = state.jobs.records[dependency.job].info.policy.is_service
+    return is_service and not dependency.may_fail and state.follows(Rule.AWAIT_HEALTH)
+
+
+def is_healthy(state: RegistryState, service: JobRecord, number: int | None = None) -> bool:
+    """Return whether an instance serves, or else whether the service has all of its instances."""
+    name = service.info.name
+    if number is not None:
+        return serving_task(state, name, number) is not None
+    numbers = state.jobs.instances.get(name, {})
+    if service.cancelled or not 0 < service.number_wanted <= len(numbers):
+        return False
+    wanted = (number for number in numbers if number < service.info.count)
+    return not service.unstarted and all(serving_task(state, name, number) for number in wanted)
 
 
 def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
@@ -123,11 +146,11 @@ def _describe_source(where: Whereabouts, numbers: list[int]) -> InputSource:
     )
 
 
-def is_blocked(jobs: JobsState, job: JobRecord) -> bool:
+def is_blocked(state: RegistryState, job: JobRecord) -> bool:
     """Return whether dependencies keep the job from starting."""
     return bool(
         job.info.policy.after
-        and (pending_dependencies(jobs, job) or validate_dependencies(jobs, job))
+        and (pending_dependencies(state, job) or validate_dependencies(state.jobs, job))
     )
 
 

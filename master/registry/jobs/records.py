@@ -441,6 +441,10 @@ class JobRecord(Value):
     def is_rollout_paused(self) -> bool:
         return bool(self.held or self.cancelled or self.ended_at_ms) or not self.info.count
 
+    def is_early(self, wall_ms: int) -> bool:
+        """Return whether the job has not started, and its `begin` has yet to come."""
+        return not self.next and wall_ms < self.info.policy.begin_ms
+
     def at_version(self, version: int) -> JobRecord:
         """Return the job as the instances of an earlier version see it, or else the job itself.
 
@@ -552,6 +556,17 @@ class JobRecord(Value):
     def is_update_stopped(self) -> bool:
         """Whether the last rollout has stayed where it failed, instead of rolling back."""
         return bool(self.update_error and self.is_update_error_final)
+
+    @property
+    def number_wanted(self) -> int:
+        """The number of instances that it should have.
+
+        A service on every agent withdraws the instance of an agent that leaves. Lowering `count`
+        would stop the last instance instead.
+        """
+        if self.info.policy.is_on_every_agent:
+            return self.info.count - self.withdrawn.bit_count()
+        return self.info.count
 
     @property
     def number_failed(self) -> int:

@@ -377,7 +377,8 @@ class StopInstances(JobCommand):
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
         is_withdrawn = self.reason is StopReason.WITHDRAWN
-        if is_withdrawn and (job.info.policy.is_service or job.info.policy.is_gang or job.schedule):
+        has_fixed_count = job.info.policy.is_service and not job.info.policy.is_on_every_agent
+        if is_withdrawn and (has_fixed_count or job.info.policy.is_gang or job.schedule):
             return refused(RefusalReason.INVALID, f"{self.job} can be cancelled only as a whole")
         if self.reason is StopReason.MOVED and job.info.policy.is_at_most_once:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
@@ -434,6 +435,8 @@ def can_await_successor(state: RegistryState, attempt: InstanceId) -> bool:
     if job is None or instance is None or not state.follows(Rule.KEEP_ATTEMPTS_UNTIL_SUCCESSOR):
         return False
     if job.info.policy.is_gang or job.info.policy.is_at_most_once or job.has_mixed_versions:
+        return False
+    if job.info.policy.is_on_every_agent:
         return False
     if job.cancelled or attempt.number >= job.info.count or instance.attempt != attempt.attempt:
         return False

@@ -178,7 +178,7 @@ def number_active(state: RegistryState, job: JobInfo) -> int:
 
 
 def _may_start(state: RegistryState, job: JobRecord, limits: tuple[Quantities, ...]) -> bool:
-    is_stopped = job.held or job.cancelled or job.schedule or is_blocked(state.jobs, job)
+    is_stopped = job.held or job.cancelled or job.schedule or is_blocked(state, job)
     return not is_stopped and limits == limits_on(state, job.info.policy.role)
 
 

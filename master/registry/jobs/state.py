@@ -230,7 +230,8 @@ class JobsState:
         if record.cancelled and record.awaits_copies:
             record = replace(record, awaits_copies=False)
         # A service that was scaled to 0 waits to be scaled up again.
-        has_no_work_left = not (record.unstarted or record.schedule) and record.info.count > 0
+        may_grow = not record.info.count or record.info.policy.is_on_every_agent
+        has_no_work_left = not (record.unstarted or record.schedule or may_grow)
         is_complete = has_no_work_left and not record.awaits_copies
         has_finished = not open_instances and (bool(record.cancelled) or is_complete)
         if has_finished and record.ended_at_ms is None:

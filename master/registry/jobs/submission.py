@@ -126,7 +126,7 @@ class SubmitJob(JobCommand):
         if known is None:
             return self._add_job(state, commit, size, user)
         info = self.info.inherit_provenance(known.info).inherit_time_limit(known.info)
-        if self.keeps_count and not info.run.items:
+        if (self.keeps_count or info.policy.is_on_every_agent) and not info.run.items:
             info = replace(info, count=known.info.count)
         if info.policy.scale is not None:  # The count of the job file is only the initial one.
             info = replace(info, count=info.policy.scale.clamp(known.info.count))
@@ -526,11 +526,13 @@ class ScaleJob(JobCommand):
             return refusal
         if error := self._validate(job):
             return refused(RefusalReason.JOB_EXISTS, f"{self.job} cannot be scaled: {error}")
-        if job.info.count == self.count:
+        if job.number_wanted == self.count:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} already has this count")
         if not self.reason:
             job = without_stopped_rollout(state, job)
-        state.jobs.put(replace(job, info=replace(job.info, count=self.count)), commit.at_ms)
+        job = _reuse_withdrawn(job, self.count - job.number_wanted)
+        count = self.count + job.withdrawn.bit_count()
+        state.jobs.put(replace(job, info=replace(job.info, count=count)), commit.at_ms)
         return APPLIED
 
     def _validate(self, job: JobRecord) -> str | None:
@@ -540,6 +542,9 @@ class ScaleJob(JobCommand):
             return "it is not a service; to add instances, submit it again with a higher --count"
         if job.cancelled or job.ended_at_ms is not None:
             return f"it has stopped; first run: trimast job retry {self.job}"
+        if info.policy.is_on_every_agent:
+            is_growth = bool(self.reason) and self.count >= job.number_wanted
+            return None if is_growth else "it runs on every agent; limit those with --constraint"
         if info.policy.is_gang or info.run.items:
             return "a gang, or a service with one instance per item, has a fixed count"
         if scale is not None and scale.clamp(self.count) != self.count:
@@ -550,6 +555,15 @@ class ScaleJob(JobCommand):
 
     def __str__(self) -> str:
         return f"scale job {self.job} to {self.count}"
+
+
+def _reuse_withdrawn(job: JobRecord, count: int) -> JobRecord:
+    """Return a service in which up to `count` withdrawn instances are to run again."""
+    if not job.withdrawn:
+        return job
+    reused = sum(1 << number for number in islice(numbers_in(job.withdrawn), count))
+    started = reused & ((1 << job.next) - 1)
+    return replace(job, withdrawn=job.withdrawn & ~reused, again=job.again | started)
 
 
 class FinishUpdate(JobCommand):

@@ -27,7 +27,7 @@ def next_version(jobs: JobsState, name: JobName, number: int) -> int:
         instance = next(iter(jobs.instances.get(name, {}).values()), None)
     if instance is not None:
         version = instance.target or instance.version
-    elif job.progress.began_empty:
+    elif job.progress.began_empty or job.info.policy.is_on_every_agent:
         version = job.version
     else:
         version = job.good.number

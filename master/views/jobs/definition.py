@@ -16,7 +16,7 @@ from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.provenance import decode_provenance
 from trimast.model.task import image_name_of
-from trimast.model.units import duration_text
+from trimast.model.units import duration_text, format_iso_timestamp
 from trimast.model.value import Value
 
 CHARS_MAX: Final = 4_000
@@ -70,10 +70,11 @@ def define_job(
             for mapping in mappings
         ],
         "volumes": _describe_volumes(info),
-        "count": info.count,
+        "count": not info.policy.is_on_every_agent and info.count,
+        "every_agent": info.policy.is_on_every_agent,
         "calls": info.run.calls,
         "max_parallel": info.policy.max_parallel < info.count and info.policy.max_parallel,
-        "max_per_agent": info.policy.max_per_agent,
+        "max_per_agent": not info.policy.is_on_every_agent and info.policy.max_per_agent,
         "gang": info.policy.is_gang,
         "service": info.policy.is_service,
         "cron": info.policy.cron
@@ -89,6 +90,7 @@ def define_job(
         "priority": info.policy.priority,
         "strategy": info.policy.strategy,
         "constraints": list(map(str, info.policy.constraints)),
+        "begin": info.policy.begin_ms and format_iso_timestamp(info.policy.begin_ms),
         "after": dependencies,
         "input_from": tuple(map(show, info.policy.input_from)),
         "outputs": may_read_output and info.run.outputs,

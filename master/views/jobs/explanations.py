@@ -43,7 +43,11 @@ from trimast.master.leader.services.health import count_stoppable
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.teams import find_payer
 from trimast.master.registry.jobs.cron import format_utc_time
-from trimast.master.registry.jobs.dependencies import pending_dependencies, pending_inputs
+from trimast.master.registry.jobs.dependencies import (
+    awaits_health,
+    pending_dependencies,
+    pending_inputs,
+)
 from trimast.master.registry.jobs.names import refer_to
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.services.targets import split_by_version
@@ -283,7 +287,7 @@ def _mention_unexamined(state: LeaderState) -> Iterator[str]:
 
 def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
     """Explain why a service can never run all of its instances at the same time."""
-    if not job.policy.is_service:
+    if not job.policy.is_service or job.policy.is_on_every_agent:
         return []
     # A gang needs room for all of its instances at once, which is the question here.
     whole = job.with_policy(is_gang=True)
@@ -388,6 +392,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         has_postponed=job.info.name in jobs.postponed,
         avoided=avoided_agents,
         avoided_until_ms=avoided_until_ms,
+        is_early=job.is_early(state.wall_ms(state.now_ms)),
         is_braked=_is_braked(state, job),
         pools=tuple(explain_pools(state, job.info)),
         can_grow=can_pools_run(state, job.info, job.info.min_started),
@@ -396,8 +401,10 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
 
 def _describe_dependencies(registry: RegistryState, job: JobRecord) -> Iterator[str]:
     jobs = registry.jobs
-    for dependency in pending_dependencies(jobs, job) or pending_inputs(jobs, job):
-        yield dependency.describe(refer_to(registry, job.user, jobs.records[dependency.job]))
+    for dependency in pending_dependencies(registry, job) or pending_inputs(jobs, job):
+        other = jobs.records[dependency.job]
+        text = dependency.describe(refer_to(registry, job.user, other))
+        yield f"{text} (until it is healthy)" if awaits_health(registry, dependency) else text
 
 
 def _find_rollout_deadline(state: LeaderState, job: JobRecord) -> int | None:

@@ -15,6 +15,7 @@ from trimast.master.registry.jobs.records import Instance, JobRecord, JobState
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.results.input_changes import find_mixed_inputs
 from trimast.master.registry.results.needs import is_unfetched
+from trimast.master.registry.services.readiness import serving_task
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.agent_names import agent_name_of, hostname_of
 from trimast.master.views.cluster.results import find_scarcity
@@ -30,7 +31,7 @@ from trimast.master.views.jobs.checkpoints import CheckpointCopy, describe_copie
 from trimast.master.views.jobs.failure_groups import item_of
 from trimast.master.views.jobs.health import describe_skips, describe_wait, find_failure
 from trimast.master.views.jobs.report import started_at_ms
-from trimast.master.views.services.addresses import InstanceAddress, address_of, serving_task
+from trimast.master.views.services.addresses import InstanceAddress, address_of
 from trimast.master.views.services.rollouts import Rollout, describe_rollout
 from trimast.master.views.services.shortages import find_shortage
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -42,6 +43,7 @@ from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.strings import pluralize
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import format_timestamp
 
 HIDDEN_FAILURES: Final = "it has failures, whose messages need the permission logs"
 
@@ -259,7 +261,13 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         results=f"{info.run.store}/{job.store_prefix}" if info.run.store else "",
     )
     has_changed = job.next or job.held or job.cancelled or job.withdrawn
-    if has_changed or info.policy.is_service or job.schedule or info.run.calls:
+    if (
+        has_changed
+        or info.policy.is_service
+        or job.schedule
+        or info.run.calls
+        or info.policy.begin_ms
+    ):
         return _with_progress(row, registry, job, state)
     return row  # Most jobs of a deep queue are like this.
 
@@ -285,12 +293,13 @@ def _with_progress(
     return replace(
         row,
         state=jobs.state_of(job).value,
+        count=job.number_wanted,
         running=jobs.number_running(info.name) + outgoing - unreachable,
         unreachable=unreachable,
         waiting=waiting,
         done=job.done,
         failed=job.number_failed,
-        cancelled=idle - waiting + job.withdrawn.bit_count(),
+        cancelled=idle - waiting + (0 if info.policy.is_service else job.withdrawn.bit_count()),
         reason=describe_state(registry, job, mixed_inputs, done_on_full_disk, with_messages=True),
         ended_at_ms=job.ended_at_ms,
         is_service=info.policy.is_service,
@@ -337,6 +346,8 @@ def _describe_progress(registry: RegistryState, job: JobRecord, *, with_messages
     reasons: list[str] = []
     if cron is not None:
         reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
+    if job.info.policy.begin_ms and not job.next and job.ended_at_ms is None:
+        reasons.append(f"starts no earlier than {format_timestamp(job.info.policy.begin_ms)}")
     if job.schedule is not None:
         reasons.append(describe_skips(job.schedule))
     if failure is not None and not failure.skipped_runs:

@@ -3,13 +3,11 @@
 from typing import NamedTuple
 
 from trimast.master.registry.jobs.records import JobRecord, Survivor
-from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.services.readiness import is_ready
-from trimast.master.registry.services.surges import outgoing_task
+from trimast.master.registry.services.readiness import serving_task
 from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
-from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, ports_of, task_id_of
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.info import ports_of, task_id_of
 
 
 class InstanceAddress(NamedTuple):
@@ -68,21 +66,6 @@ def _find_survivor(registry: RegistryState, name: JobName, number: int) -> Survi
         if agent is not None and agent.rules.is_discoverable:
             return survivor
     return None
-
-
-def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRecord | None:
-    """Return the task that serves the requests of an instance, or None.
-
-    During a surge, this is the outgoing task until the new one can serve.
-    """
-    instance = registry.jobs.instance(name, number)
-    if instance is None:
-        return None
-    newest: TaskRecord | None = None
-    if instance.is_running and instance.stopping is None:
-        newest = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
-    tasks = (newest, outgoing_task(registry, name, number))
-    return next((task for task in tasks if task is not None and is_ready(registry, task)), None)
 
 
 def services_of(registry: RegistryState) -> list[JobRecord]:

@@ -6,8 +6,8 @@ from msgspec import Struct
 
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.services.readiness import serving_task
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.services.addresses import serving_task
 
 
 class Rollout(Struct, frozen=True):
@@ -38,10 +38,11 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
     name = job.info.name
     started_by_ms = now_ms - job.info.policy.update.healthy_ms
     instances = registry.jobs.instances.get(name, {})
-    tasks = (serving_task(registry, name, number) for number in range(job.info.count))
+    tasks = (serving_task(registry, name, number) for number in instances)
     is_complete = (
         not ((job.is_updating and job.info.count) or name in registry.jobs.surging)
-        and len(instances) == job.info.count
+        and len(instances) == job.number_wanted
+        and all(number < job.info.count for number in instances)
         and all(
             task and task.fence > job.restart_before and _running_since_ms(task) <= started_by_ms
             for task in tasks

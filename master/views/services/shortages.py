@@ -4,8 +4,8 @@ from collections.abc import Generator, Iterator
 
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.services.readiness import serving_task
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.services.addresses import serving_task
 from trimast.model.status import ShortService
 from trimast.model.task_lifecycle import TaskState
 

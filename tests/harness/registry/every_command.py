@@ -114,7 +114,7 @@ from trimast.master.registry.frameworks.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.cron import RunCronJob, TriggerCronJob
 from trimast.master.registry.jobs.records import ReservedRoom, StopReason, Survivor
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
@@ -286,6 +286,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     ForgetJobs(((JOB, 3),)),
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
     RunCronJob(JOB, 60_000),
+    TriggerCronJob(JOB, 61_000),
     SetPool(PoolInfo("cpu", "local", TWO_CORES, env=(("NAME", "value"),))),
     RequestMachines("cpu", ((AGENT, b"digest"),), "why"),
     MoveMachine(AGENT, Stage.REQUESTED, Stage.RELEASING, "why", is_failure=True),

@@ -7,12 +7,12 @@ from itertools import groupby, takewhile
 
 import click
 
-from trimast.cli.cluster.times import parse_planned_time
 from trimast.cli.completion import complete_agent
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
+from trimast.model.times import parse_planned_time
 from trimast.net.client.api_client import ABSENT_AGENT_STATES, ApiClient, quote_name
 from trimast.net.client.responses import (
     AgentDetails,

@@ -157,6 +157,21 @@ def set_time_limit(name: str, duration: str, target: Target) -> None:
     click.echo(f"{result['name']} {verb} the time limit {duration}", err=True)
 
 
+@job.command()
+@click.argument("name", shell_complete=complete_job)
+@masters_options
+def trigger(name: str, target: Target) -> None:
+    """Start a run of a cron job now, and print the name of that run.
+
+    The schedule stays as it is. While an earlier run is active, --cron-overlap applies.
+    """
+    with open_jobs(target) as client:
+        run = client.trigger(require_job(name, "trigger"))
+    for warning in run["warnings"]:
+        click.echo(f"trimast: {printable(warning)}", err=True)
+    print(run["name"])
+
+
 def parse_instance(text: str) -> tuple[str, int | None]:
     """Parse NAME or NAME.NUMBER into the job name and the instance number, if any."""
     if "://" in text:

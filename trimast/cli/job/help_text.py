@@ -64,10 +64,12 @@ OPTION_GROUPS: Final = {
         "--retries --final-exit-code --max-failed --checkpoint --at-most-once --lost-after "
         "--time-limit --kill-signal --kill-grace"
     ),
-    "Scheduling": "--after --priority --role --shared --constraint --strategy --max-per-agent",
+    "Scheduling": (
+        "--after --begin --priority --role --shared --constraint --strategy --max-per-agent"
+    ),
     "Containers and volumes": "--image --arg --volume",
     "Network and health checks": "--ports --publish --network --health --health-grace",
-    "Services": "--service --scale-min --scale-max --scale-cpu",
+    "Services": "--service --every-agent --scale-min --scale-max --scale-cpu",
     "Rolling updates": (
         "--update-max-parallel --update-min-healthy-time --update-surge --update-max-unavailable "
         "--update-progress-deadline"

@@ -64,6 +64,7 @@ Generated from `JobSpec` by `python -m trimast.cli.job.option_generator`. Do not
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
 from typing import Literal, Required, SupportsFloat, TypedDict
 '''
 _OMITTED_FIELDS: Final = {
@@ -75,13 +76,14 @@ _OMITTED_FIELDS: Final = {
 _CONVERTED_TYPES: Final = {
     "items": "Iterable[str | SupportsFloat | Mapping[str, object]]",
     "grid": "Mapping[str, Iterable[str | SupportsFloat] | SupportsFloat]",
+    "begin": "str | datetime",
     "files": "str | Sequence[str]",
     "exclude": "str | Sequence[str]",
     "requirements": "str | Sequence[str]",
     "extras": "str | Sequence[str]",
     "groups": "str | Sequence[str]",
 }
-"""The types of the fields whose values the SDK converts to lists."""
+"""The types of the fields whose values the SDK converts."""
 
 
 def derive_options(spec: type[Spec] = ClientJobSpec, parent: str = "") -> Iterator[JobOption]:

@@ -347,7 +347,7 @@ JOB_OPTIONS: Final = (
         "--after",
         "after",
         "Dependencies: jobs, or instances such as JOB.3, that must succeed before this job "
-        "starts. JOB:any may also fail. Can be repeated.",
+        "starts. JOB:any may also fail. A service must be healthy instead. Can be repeated.",
         kind="list",
         metavar="JOB",
     ),
@@ -452,6 +452,20 @@ JOB_OPTIONS: Final = (
         "replace",
         "Take name from your earlier job, which continues and keeps its results as NAME~N.",
         kind="flag",
+    ),
+    JobOption(
+        "--every-agent",
+        "every_agent",
+        "Run one instance of a service on every agent that meets its requirements.",
+        kind="flag",
+    ),
+    JobOption(
+        "--begin",
+        "begin",
+        "Earliest start, in ISO 8601 with a zone. Clients also take a local time such as 18:00 "
+        "or Fri 18:00, and the forms of sbatch such as now+2hours. Example: "
+        "'2030-01-31T18:00Z'.",
+        metavar="TIME",
     ),
     JobOption(
         "--file",

@@ -50,7 +50,7 @@ from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_fi
 from trimast.slurm.request import Layout, Request, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 
-_NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
+_NOT_FOR_RUN: Final = ("service", "every_agent", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
 _JOB_LINES_MAX: Final = 100_000
 _JOB_LINES_BYTES_MAX: Final = 64 * 1024 * 1024

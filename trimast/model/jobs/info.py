@@ -214,6 +214,8 @@ class JobPolicy(Value):
         is_shared: Whether the job belongs to the members of its role.
         time_limit_change: The latest `ChangeTimeLimit` of this version, or None.
         takes_name: Whether its submission takes the name from the user's earlier job.
+        is_on_every_agent: The leader gives the service an instance for each agent that suits it.
+        begin_ms: The wall clock time before which the job does not start, or 0.
     """
 
     is_service: bool
@@ -239,6 +241,8 @@ class JobPolicy(Value):
     is_shared: Annotated[bool, Since(Rule.SHARED_JOBS)] = False
     time_limit_change: Annotated[TimeLimitChange | None, Since(Rule.CHANGE_TIME_LIMITS)] = None
     takes_name: Annotated[bool, Since(Rule.REPLACE_JOBS)] = False
+    is_on_every_agent: Annotated[bool, Since(Rule.EVERY_AGENT)] = False
+    begin_ms: Annotated[int, Since(Rule.BEGIN_TIMES)] = 0
 
 
 class JobInfo(Value):

@@ -22,7 +22,7 @@ ANY_END: Final = ":any"
 KEY_MARK: Final = "~"
 _KEY_NUMBER: Final = re.compile(r"~[0-9]{1,9}")
 _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_@:+-]*", re.ASCII)
-_RUN: Final = re.compile(r".+@\d{4}-\d\d-\d\dT\d\d:\d\dZ", re.ASCII)
+_RUN: Final = re.compile(r".+@\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d)?Z", re.ASCII)
 """Matches the names of the runs of cron jobs."""
 NAME_PATTERN: Final = f"^(?!{LAST}$|.*{ANY_END}$|{_RUN.pattern}$){_NAME.pattern}$"
 """Valid names, for the JSON schema."""

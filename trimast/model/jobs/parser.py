@@ -17,7 +17,7 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Strategy, Surge
 from trimast.model.jobs.containers import build_container
 from trimast.model.jobs.cron import Cron, check_cron
-from trimast.model.jobs.formats import parse_duration_or_never, parse_signal
+from trimast.model.jobs.formats import parse_duration_or_never, parse_moment, parse_signal
 from trimast.model.jobs.grid import Grid
 from trimast.model.jobs.info import (
     Constraint,
@@ -64,6 +64,10 @@ OPTION_FIELDS: Final = tuple(
     name for name in ProcessOptions.__struct_fields__ if name in JobSpec.__struct_fields__
 )
 """The fields of a job that go into the `ProcessOptions` of the same name."""
+_NOT_WITH_EVERY_AGENT: Final = (
+    *("count", "array", "items", "grid", "scale", "gang"),
+    *("max_parallel", "max_per_agent", "final_exit_codes"),
+)
 _OWN_PORT: Final = 1
 """Placeholder for the port that an instance will get."""
 _TEMPLATE: Final = TaskId("template")
@@ -87,6 +91,9 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         spec = replace(spec, cpus=1)
     with field_errors("volumes"):
         volumes = parse_volumes(spec)
+    if spec.every_agent:
+        _check_every_agent(spec, volumes.claims)
+        spec = replace(spec, max_per_agent=1, update=replace(spec.update, surge=Surge.NEVER))
     container = build_container(spec, volumes.paths)
     ports = len(_list_host_ports(container)) + spec.ports
     health: HealthCheck | None = None
@@ -141,6 +148,18 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     job = JobInfo(JobName(spec.name or ""), count, run, policy, encode_provenance(spec.provenance))
     check_job(job)
     return job
+
+
+def _check_every_agent(spec: JobSpec, claims: tuple[VolumeClaim, ...]) -> None:
+    if not spec.service:
+        raise ValueError("every_agent: needs `service`")
+    for field in _NOT_WITH_EVERY_AGENT:
+        if getattr(spec, field) or (field == "count" and spec.count == 0):
+            raise ValueError(f"every_agent: cannot be combined with `{field}`; leave that out")
+    if claims:
+        raise ValueError("every_agent: cannot have a named volume; use a directory of the agents")
+    if spec.update.surge is Surge.ALWAYS:
+        raise ValueError("update.surge: an agent has one instance, so it must be auto or never")
 
 
 def is_balanced_by_default(fields: Mapping[str, Any]) -> bool:
@@ -202,6 +221,8 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         update=update,
         scale=scale,
         takes_name=spec.replace,
+        is_on_every_agent=spec.every_agent,
+        begin_ms=0 if spec.begin is None else parse_moment(spec.begin),
     )
 
 

@@ -30,7 +30,15 @@ from trimast.model.jobs.choices import (
     Strategy,
     Surge,
 )
-from trimast.model.jobs.formats import Array, Duration, DurationOrNever, Signal, Size, TerminalSize
+from trimast.model.jobs.formats import (
+    Array,
+    Duration,
+    DurationOrNever,
+    Moment,
+    Signal,
+    Size,
+    TerminalSize,
+)
 from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.provenance import ProvenanceSpec
@@ -568,7 +576,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Dependencies,
         doc(
             "Dependencies: jobs, or instances such as `JOB.3`, that must succeed before this job"
-            " starts. `JOB:any` may also fail.",
+            " starts. `JOB:any` may also fail. A service must be healthy instead.",
             metavar="JOB",
         ),
     ] = []
@@ -587,6 +595,18 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             "Take `name` from your earlier job, which continues and keeps its results as `NAME~N`."
         ),
     ] = False
+    every_agent: Annotated[
+        bool, doc("Run one instance of a service on every agent that meets its requirements.")
+    ] = False
+    begin: Annotated[
+        Moment | None,
+        doc(
+            "Earliest start, in ISO 8601 with a zone. Clients also take a local time such as"
+            " `18:00` or `Fri 18:00`, and the forms of sbatch such as `now+2hours`.",
+            metavar="TIME",
+            example="2030-01-31T18:00Z",
+        ),
+    ] = None
 
 
 class ClientJobSpec(JobSpec, frozen=True, kw_only=True):

@@ -127,6 +127,8 @@ def sample_ports(job: JobInfo) -> tuple[int, ...]:
 def _check_schedule(job: JobInfo) -> None:
     if job.policy.is_service:
         raise ValueError("cron: cannot be combined with `service`")
+    if job.policy.begin_ms:
+        raise ValueError("cron: cannot be combined with `begin`; the schedule says when it runs")
     if len(job.name) > NAME_CHARS_MAX - TIME_CHARS:
         raise ValueError(
             f"name: the name of a cron job has at most {NAME_CHARS_MAX - TIME_CHARS} characters"

@@ -40,7 +40,7 @@ def parse_volumes(spec: JobSpec) -> ParsedVolumes:
         raise ValueError("mounts two directories at the same path")
     if len({claim.name for claim in claims}) < len(claims):
         raise ValueError("has the same named volume twice; give each path its own name")
-    if has_local_data and spec.service and not spec.gang:
+    if has_local_data and spec.service and not (spec.gang or spec.every_agent):
         claims.append(VolumeClaim(f"{spec.name}{_HOST_SUFFIX}"))
     return ParsedVolumes(tuple(paths), tuple(claims))
 

@@ -13,7 +13,7 @@ from tests.simulation.seeds import with_long
 from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
-from trimast.master.views.services.addresses import serving_task
+from trimast.master.registry.services.readiness import serving_task
 from trimast.model.ids import AgentId, JobName
 
 WEB = JobName("web")

@@ -11,7 +11,7 @@ from trimast.master.leader.scheduler.preemption import OWED_AFTER_MS
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.views.services.addresses import serving_task
+from trimast.master.registry.services.readiness import serving_task
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 

@@ -15,9 +15,9 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.records import Drain, PlannedDrain
+from trimast.master.registry.services.readiness import serving_task
 from trimast.master.views.jobs.explanations import explanation
 from trimast.master.views.jobs.health import summarize_jobs
-from trimast.master.views.services.addresses import serving_task
 from trimast.model.ids import AgentId, JobName
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.task_lifecycle import TaskState

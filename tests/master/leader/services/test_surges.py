@@ -17,8 +17,8 @@ from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import JobAction, ScaleJob
 from trimast.master.registry.records import Drain
+from trimast.master.registry.services.readiness import serving_task
 from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
-from trimast.master.views.services.addresses import serving_task
 from trimast.master.views.services.rollouts import describe_rollout
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState

@@ -14,6 +14,7 @@ from trimast.master.registry.jobs.dependencies import (
 )
 from trimast.master.registry.jobs.records import CronState, JobRecord
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import JobInput
 
@@ -89,7 +90,7 @@ def test_a_job_that_never_finishes_is_no_input(producer: JobRecord) -> None:
 
 def test_a_dependency_that_may_fail_is_still_awaited() -> None:
     dependent = JobRecord(job_info(name="next", after=["job:any"]), 2, 0)
-    assert is_blocked(jobs_with(replace(PRODUCER, ended_at_ms=None)), dependent)
+    assert is_blocked(RegistryState(jobs=jobs_with(replace(PRODUCER, ended_at_ms=None))), dependent)
 
 
 def test_each_dependent_is_listed_once_until_it_is_forgotten() -> None:

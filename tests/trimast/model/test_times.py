@@ -4,7 +4,7 @@ from datetime import datetime
 
 import pytest
 
-from trimast.cli.cluster.times import parse_planned_time
+from trimast.model.times import parse_planned_time
 
 MONDAY_NOON = datetime.fromisoformat("2027-01-04T12:00")
 
