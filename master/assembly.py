@@ -264,7 +264,7 @@ def _build_servers(
         content_quorum=content_quorum,
         audit_copier=audit_copier,
         drills=drills,
-        findings=Findings(services, leader.unsent_orders, shared),
+        findings=Findings(services, leader.unsent_orders, shared, leader.notifier),
     )
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
@@ -462,7 +462,7 @@ def _mount_api(
         DrillRoutes(config.cluster, drills, replica.policy.read, config.local_dir),
         AgentRoutes(),
         FrameworkRoutes(),
-        *build_job_routes(changes, content_quorum.hold, replica.policy.read),
+        *build_job_routes(changes, content_quorum.hold, replica.policy.read, leader.channels),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         ResultRoutes(sandboxes.reads),
@@ -582,6 +582,7 @@ def _start_background_tasks(
         start_critical_task(_publish_leader(servers)),
         start_critical_task(leader.adoption.run()),
         start_critical_task(leader.pauses.run()),
+        start_critical_task(leader.notifier.run()),
         start_critical_task(replica.leadership.publish_clock()),
         start_critical_task(
             replica.registry_log.clock.keep_saved(config.data_dir, replica.has_leader)

@@ -21,10 +21,12 @@ from trimast.master.recovery.online_backups import (
 )
 from trimast.master.replica import Replica
 from trimast.master.server.admission import Admission
+from trimast.master.server.channels import Channels
 from trimast.master.server.deaf_time import DeafTime
 from trimast.master.server.failover_recorder import FailoverRecorder
 from trimast.master.server.hooks import HookRunner
 from trimast.master.server.leadership import Leadership
+from trimast.master.server.notifier import Notifier
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.pause_detector import PauseDetector
 from trimast.master.server.policy_adoption import PolicyAdoption
@@ -54,6 +56,8 @@ class LeaderParts(Struct, frozen=True):
     deaf_time: DeafTime
     pauses: PauseDetector
     unsent_orders: UnsentOrders
+    channels: Channels
+    notifier: Notifier
     cluster: ClusterService
     watch: ClusterWatch
     description: MasterDescription
@@ -133,6 +137,7 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         hooks=hooks,
     )
     leadership.begin(replica.replicated_log, performer)
+    channels = Channels(config.cluster, registry_log.state, cipher)
     return LeaderParts(
         links=links,
         streams=streams,
@@ -146,6 +151,8 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         deaf_time=deaf_time,
         pauses=PauseDetector(monotonic_ms),
         unsent_orders=UnsentOrders(prometheus),
+        channels=channels,
+        notifier=Notifier(replica, operator_requests, channels),
         cluster=cluster,
         watch=watch,
         description=description,

@@ -22,6 +22,7 @@ from trimast.master.registry.frameworks import registration as frameworks
 from trimast.master.registry.frameworks import reservations, tasks
 from trimast.master.registry.jobs import (
     cron,
+    notifications,
     reports,
     retries,
     starts,
@@ -55,6 +56,7 @@ _SUBJECTS: Final = (
     rounds,
     sign_on,
     time_limits,
+    notifications,
 )
 
 

@@ -566,7 +566,7 @@ class PolicyRecord(Value):
     """The policy of the cluster; see `trimast.model.policy`.
 
     Attributes:
-        values: The settings that are set, sorted by name. The `backup_credentials` are among
+        values: The settings that are set, sorted by name. The `SEALED_SETTINGS` are among
             the secrets instead.
         conflicts: The settings on which the masters' files differed or were lost when the policy
             was taken from them, each with a description. Setting it again settles a conflict.

@@ -7,6 +7,7 @@ and the type of its records, and says how they are copied from the state and add
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, fields
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from trimast.master.registry.access.auth_state import (
@@ -24,6 +25,7 @@ from trimast.master.registry.cluster.drill_records import DrillHistory
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.cluster.usage import UsageKey
 from trimast.master.registry.jobs.attempts import JobAttempts
+from trimast.master.registry.jobs.outbox import Notification, add_notification
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
 from trimast.master.registry.records import (
     AgentRecord,
@@ -237,6 +239,10 @@ class RegistrySnapshot:
     manifests: list[PendingManifest] = _listed(
         lambda s: s.jobs.manifests.pending.values(),
         lambda s, manifest: s.jobs.manifests.put(manifest),
+    )
+    notifications: list[Notification] = _listed(
+        lambda s: chain.from_iterable(s.jobs.outbox.values()),
+        lambda s, notification: add_notification(s.jobs.outbox, notification),
     )
 
 

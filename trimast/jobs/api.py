@@ -21,6 +21,7 @@ from trimast.jobs.shared_steps import run_once
 from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
+from trimast.model.jobs.choices import SLURM_MAIL
 from trimast.model.jobs.items import FIELDS_BYTES_MAX, JobItems
 from trimast.model.jobs.names import LAST, spell_key
 from trimast.net.client.api_client import (
@@ -117,6 +118,12 @@ class JobApi:
         plan = upload_plan(self.api, plan)
         summary = plan.summarize()
         body = add_context(plan.job).to_body()
+        if mail := body.pop(SLURM_MAIL, None):
+            if run_once("mail server", self._has_mail_server):
+                body |= mail
+            else:
+                notice = "--mail-user has no effect, because the cluster has no mail_server"
+                summary = summary._replace(notices=[*summary.notices, notice])
         if body.get("provenance") is None:  # An engine has collected its own.
             runs_in_place = job.inherits_environment and not job.cwd
             provenance = run_once(
@@ -128,6 +135,10 @@ class JobApi:
                 recipe = record_recipe(job, plan.sources, summary, script)
                 body["provenance"] = {**provenance, "recipe": recipe}
         return body, summary
+
+    def _has_mail_server(self) -> bool:
+        settings = self.api.get("/v1/config")["settings"]
+        return any(row["name"] == "mail_server" and row["value"] for row in settings)
 
     def show(self, name: str, number: int | None = None) -> JobDetails:
         """Return the `JobDetails`, with only one instance if its number is given."""

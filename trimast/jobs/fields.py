@@ -260,6 +260,12 @@ class _CommonFields(TypedDict, total=False):
     begin: str | datetime | None
     """Earliest start, in ISO 8601 with a zone. Clients also take a local time such as `18:00` or
     `Fri 18:00`, and the forms of sbatch such as `now+2hours`. Example: `"2030-01-31T18:00Z"`."""
+    notify: list[str] | tuple[str, ...] | None
+    """Recipients of a message about the job: mail addresses, or `chat:NAME` for a chat that an
+    operator has set up. Example: `["ada@example.org"]`."""
+    notify_on: Sequence[Literal["start", "end", "fail"]] | None
+    """When to `notify`: at the `start`, at any `end`, or only if the job should `fail`. Default:
+    `end`."""
     files: str | Sequence[str] | None
     """Files and directories to upload into each sandbox."""
     exclude: str | Sequence[str] | None

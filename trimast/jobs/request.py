@@ -250,7 +250,7 @@ def _resolve_begin(given: str | date) -> str:
     from trimast.model.times import resolve_begin  # Few jobs need it.
 
     try:
-        return resolve_begin(given, datetime.now())
+        return resolve_begin(given, datetime.now())  # noqa: DTZ005 - It adds the zone.
     except ValueError as error:
         raise BadDescription(f"begin: {error}") from None
 

@@ -5,7 +5,7 @@ The registry stores it. Each field of `ClusterPolicy` is also a flag of masters,
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Annotated, Final, Self, get_args
 
@@ -16,6 +16,12 @@ from trimast.model.bounds import OneOf, check_bounds
 from trimast.model.drills import parse_drill_kinds, parse_drill_schedule
 from trimast.model.jobs.additions import Since
 from trimast.model.jobs.results import NO_STORE, normalize_store
+from trimast.model.notifications import (
+    is_mail_address,
+    parse_chat_webhooks,
+    parse_mail_credentials,
+    parse_mail_server,
+)
 from trimast.model.passwords import Passwords, parse_passwords
 from trimast.model.releases import Rule
 from trimast.model.specs import field_errors
@@ -30,6 +36,15 @@ type SettingValues = tuple[tuple[str, SettingValue], ...]
 
 CREDENTIALS: Final = "credentials"
 BACKUP_CREDENTIALS: Final = "backup_credentials"
+MAIL_CREDENTIALS: Final = "mail_credentials"
+CHAT_WEBHOOKS: Final = "chat_webhooks"
+SEALED_SETTINGS: Final[Mapping[str, Callable[[str], object]]] = {
+    BACKUP_CREDENTIALS: parse_credentials,
+    MAIL_CREDENTIALS: parse_mail_credentials,
+    CHAT_WEBHOOKS: parse_chat_webhooks,
+}
+"""The settings that are stored encrypted among the secrets, each with its parser."""
+NOTIFICATION_SECRETS: Final = (MAIL_CREDENTIALS, CHAT_WEBHOOKS)
 SECRET_SETTINGS: Final = {
     CREDENTIALS: (
         "Passwords for HTTP Basic authentication, from a file with one `principal secret` per "
@@ -38,6 +53,13 @@ SECRET_SETTINGS: Final = {
     BACKUP_CREDENTIALS: (
         "Keys of backup_store, from a file with lines like `AWS_ACCESS_KEY_ID=...`. They are "
         "stored encrypted. Without them, each master uses those of its machine."
+    ),
+    MAIL_CREDENTIALS: (
+        "Login at mail_server, from a file with the line `USER PASSWORD`. It is stored encrypted."
+    ),
+    CHAT_WEBHOOKS: (
+        "Incoming webhooks of chats, from a file with one `NAME URL` per line. Jobs name one as "
+        "`chat:NAME`. They are stored encrypted."
     ),
 }
 """The descriptions of the settings that come from a file, and whose values are never shown."""
@@ -174,6 +196,16 @@ class ClusterPolicy:
     """Names that all masters add to their host_names, separated by commas."""
     shared_jsonp_origins: Annotated[str, Since(Rule.SHARED_SETTINGS)] = ""
     """Origins that all masters add to their jsonp_origins, separated by commas."""
+    mail_server: Annotated[str, Since(Rule.NOTIFICATIONS)] = ""
+    """Server for the mail that jobs request: smtp://HOST[:587] with STARTTLS, smtps://HOST[:465]
+    with TLS, or smtp+plain://HOST[:25] for a relay without encryption and login.
+    """
+    mail_from: Annotated[str, Since(Rule.NOTIFICATIONS)] = ""
+    """Sender address of that mail. By default, trimast@ and the host of mail_server."""
+    notify_ca_file: Annotated[str, Since(Rule.NOTIFICATIONS)] = ""
+    """PEM file on each master with the authorities that certify mail_server and chat_webhooks,
+    besides those of the system.
+    """
 
     @classmethod
     def from_values(cls, values: Mapping[str, SettingValue]) -> Self:
@@ -195,6 +227,16 @@ class ClusterPolicy:
         with field_errors("drill_kinds"):
             parse_drill_kinds(self.drill_kinds)
         self._check_shared_settings()
+        self._check_notifications()
+
+    def _check_notifications(self) -> None:
+        if self.mail_server:
+            with field_errors("mail_server"):
+                parse_mail_server(self.mail_server)
+        if self.mail_from and not is_mail_address(self.mail_from):
+            raise ValueError("mail_from: must be an address such as trimast@example.org")
+        if self.notify_ca_file and not self.notify_ca_file.startswith("/"):
+            raise ValueError("notify_ca_file: must be an absolute path")
 
     def _check_shared_settings(self) -> None:
         if self.shared_dns_forward:
@@ -233,6 +275,8 @@ def split_list(text: str) -> tuple[str, ...]:
 
 def find_setting_version(name: str) -> int:
     """Return the command version that every master needs to obey a setting."""
+    if name in NOTIFICATION_SECRETS:
+        return Rule.NOTIFICATIONS
     marks = get_args(ClusterPolicy.__annotations__.get(name))
     versions = [mark.version for mark in marks if isinstance(mark, Since)]
     return max([Rule.CLUSTER_POLICY, *versions])
@@ -265,8 +309,8 @@ def parse_setting(name: str, text: str, salt: bytes) -> SettingValue:
     with field_errors(name):
         if name == CREDENTIALS:
             return parse_passwords(text, salt)
-        if name == BACKUP_CREDENTIALS:
-            parse_credentials(text)
+        if name in SEALED_SETTINGS:
+            SEALED_SETTINGS[name](text)
             return text
         if isinstance(DEFAULTS[name], bool):
             return _parse_switch(text)
@@ -299,7 +343,7 @@ def format_setting(name: str, value: SettingValue) -> str:
     """Return a value as `parse_setting` accepts it, or a description of a secret."""
     if isinstance(value, Passwords):
         return f"({pluralize(len(value.hashes), 'password')})"
-    if name == BACKUP_CREDENTIALS and value:
+    if name in SEALED_SETTINGS and value:
         return "(secret)"
     if isinstance(value, bool):
         return str(value).lower()

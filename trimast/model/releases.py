@@ -77,6 +77,7 @@ class Rule:
     LEASES: Final = _RELEASE_2_1
     LIMIT_GRACE_PERIODS: Final = _RELEASE_2_1
     MEASURE_RUNS: Final = _RELEASE_2_1
+    NOTIFICATIONS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
     REPLACE_JOBS: Final = _RELEASE_2_1
     REQUEUE_SCRIPTS: Final = _RELEASE_2_1
@@ -96,7 +97,12 @@ ADDED_RESPONSE_KEYS: Final = {
     "AgentDetails": {"awaited_results"},
     "AgentRow": {"is_drained"},
     "AgentSummary": {"setup_problems"},
-    "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
+    "ClusterSummary": {
+        "keeps_unknown_results",
+        "notification_errors",
+        "scarce_checkpoints",
+        "scarce_results",
+    },
     "FilePart": {"end"},
     "JobDefinition": {"qualified_name"},
     "JobDetails": {"scarcity", "scarcity_note"},

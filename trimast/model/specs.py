@@ -285,6 +285,8 @@ def _describe_one(kind: Any, meta: Meta) -> str:
         return " or ".join(map(repr, get_args(kind)))
     if get_origin(kind) in (list, dict):
         item_kinds = _alternatives(get_args(kind)[-1])
+        if get_origin(item_kinds[0].type) is Literal:
+            return f"a list of {_describe_one(*item_kinds[0])}"
         items = " or ".join(f"{_noun(item_kind.type)}s" for item_kind in item_kinds)
         items += _describe_bounds(item_kinds[0].meta)
         if get_origin(kind) is dict:

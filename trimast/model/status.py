@@ -436,6 +436,7 @@ class ClusterSummary(Struct, frozen=True):
         short_services: Up to 20 services that have lacked instances for 10 s, problems first.
         stale_templates: The templates that list addresses at which no master runs any longer.
         unsent_order: An order that this master could not send to an agent in the last hour, or "".
+        notification_errors: Why notifications are stuck, by `mail` or the chat, such as `chat:ops`.
     """
 
     agents: AgentSummary
@@ -461,6 +462,7 @@ class ClusterSummary(Struct, frozen=True):
     short_services: list[ShortService] = field(default_factory=list)
     stale_templates: list[StaleTemplate] = field(default_factory=list)
     unsent_order: str = ""
+    notification_errors: dict[str, str] = field(default_factory=dict)
 
 
 def count_omitted(limit: int, **lists: Sized) -> dict[str, int]:

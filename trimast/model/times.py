@@ -59,7 +59,7 @@ def _parse_slurm_time(text: str, now: datetime) -> datetime | None:
             return today if today > now else today + timedelta(days=1)
     for pattern in _DATE_FORMATS:
         with suppress(ValueError):
-            return datetime.strptime(text, pattern)
+            return datetime.strptime(text, pattern)  # noqa: DTZ007 - The caller adds the zone.
     return None
 
 

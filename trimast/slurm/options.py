@@ -84,6 +84,10 @@ _TABLE: Final = {
         _Row("D,chdir:", "`cwd`", "cwd", "--cwd"),
         _Row("nice::", "`priority`, with the opposite sign and within its range", "priority"),
         _Row("no-requeue requeue", "`at_most_once`, or its absence", "retries"),
+        _Row("mail-user:", "`notify`, or a warning if the cluster has no mail server", "notify"),
+        _Row(
+            "mail-type:", "`notify_on`, for BEGIN, END, FAIL and ALL; END by default", "notify_on"
+        ),
         _Row("comment:", "the label `comment`"),
         _Row("uid:", "`user`", "user", "--user"),
     ),
@@ -109,7 +113,6 @@ _TABLE: Final = {
         _Row("use-min-nodes wait-all-nodes:", "a job gets its smallest number of nodes, at once"),
     ),
     Treatment.HARMLESS: (
-        _Row("mail-type: mail-user:", "Trimast sends no mail"),
         _Row("p,partition: prefer: reservation:", _USE_CONSTRAINT),
         _Row("A,account: q,qos: wckey:", "choose a share of the cluster with `--role`"),
         _Row("M,clusters: cluster: cluster-constraint:", "choose a cluster with `--cluster`"),

@@ -7,11 +7,19 @@ from datetime import datetime
 from enum import Enum, auto
 from typing import Any, Final, TypeVar
 
+from trimast.model.jobs.choices import SLURM_MAIL
 from trimast.model.units import duration_ms, parse_size_mib
 from trimast.slurm.options import Treatment
 from trimast.slurm.terms import Precedence, Term, Untranslatable
 
 _DEPENDENCY_SUFFIXES: Final = {"afterok": "", "afterany": ":any"}
+_MAIL_EVENTS: Final = {
+    "NONE": (),
+    "BEGIN": ("start",),
+    "END": ("end",),
+    "ALL": ("start", "end"),
+    **dict.fromkeys(("FAIL", "TIME_LIMIT", "INVALID_DEPEND"), ("fail",)),
+}
 _NICE_MAX: Final = 100
 _TASK_OPTIONS: Final = ("ntasks", "ntasks-per-node", "tasks-per-node", "ntasks-per-gpu")
 _Value = TypeVar("_Value")
@@ -56,6 +64,7 @@ class Request:
         self._translate_resources()
         self._translate_policy()
         self._add_explicit_fields()
+        self._translate_mail()
 
     def find(self, *names: str) -> Term | None:
         """Return the term that decides among these options: the last of the highest precedence."""
@@ -216,6 +225,41 @@ class Request:
             user=self.parse("uid", str),
         )
 
+    def _translate_mail(self) -> None:
+        """Set the fields for mail. As in Slurm, mail that cannot be sent fails no submission."""
+        user = self.find("mail-user")
+        kind = self.find("mail-type")
+        if user is None and kind is None:
+            return
+        from trimast.model.notifications import is_mail_address  # Few jobs need it.
+
+        events = self.fields.get("notify_on") or self._list_mail_events()
+        addresses = [] if user is None else user.value.split(",")
+        if not events:
+            return
+        if self.fields.get("notify"):
+            self.fields |= {"notify": [*self.fields["notify"], *addresses], "notify_on": events}
+        elif addresses and all(map(is_mail_address, addresses)):
+            self.fields.pop("notify_on", None)
+            self.fields[SLURM_MAIL] = {"notify": addresses, "notify_on": events}
+        elif term := user or kind:
+            self.warnings.append(
+                f"{term.origin}: needs an address, as in --mail-user=ada@example.org"
+            )
+
+    def _list_mail_events(self) -> list[str]:
+        """Return `notify_on`. The option can be repeated within one source."""
+        terms = [term for term in self._terms if term.option.name == "mail-type"]
+        if not terms:
+            return ["end"]
+        events: set[str] = set()
+        for term in (term for term in terms if term.precedence == terms[-1].precedence):
+            for name in term.value.upper().split(","):
+                if name not in _MAIL_EVENTS:
+                    self.warnings.append(f"{term.origin}: no mail is sent for {name}")
+                events.update(_MAIL_EVENTS.get(name, ()))
+        return sorted(events)
+
     def _list_dependencies(self) -> list[str]:
         """Return `after`. Like `--after`, the option can be repeated within one source."""
         terms = [term for term in self._terms if term.option.name == "dependency"]
@@ -328,7 +372,7 @@ def _parse_time(text: str) -> str | None:
 def _parse_begin(text: str) -> str:
     from trimast.model.times import resolve_begin  # Few jobs need it.
 
-    return resolve_begin(text, datetime.now())
+    return resolve_begin(text, datetime.now())  # noqa: DTZ005 - It adds the zone.
 
 
 def _parse_dependencies(text: str) -> list[str]:

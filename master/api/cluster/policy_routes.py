@@ -9,13 +9,12 @@ from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Body, Call, route
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.config import MasterConfig
-from trimast.master.registry.cluster.policy import BACKUP_SECRET, SetPolicy
+from trimast.master.registry.cluster.policy import SETTING_SECRETS, SetPolicy
 from trimast.master.server.policy import NEEDS_CERTIFICATES, CurrentPolicy
 from trimast.master.server.policy_adoption import PolicyAdoption
 from trimast.model.access import Verb
 from trimast.model.passwords import SALT_BYTES, Passwords
 from trimast.model.policy import (
-    BACKUP_CREDENTIALS,
     CREDENTIALS,
     DEFAULTS,
     SECRET_SETTINGS,
@@ -34,8 +33,8 @@ class SettingText(Body, frozen=True):
     """The new value of a setting.
 
     Attributes:
-        value: A string such as `true`, `100`, `365d` or `2G`. For `credentials` and
-            `backup_credentials`, the content of their file.
+        value: A string such as `true`, `100`, `365d` or `2G`. For a secret, such as
+            `credentials`, the content of its file.
     """
 
     value: str
@@ -97,8 +96,9 @@ class PolicyRoutes:
         values = {name: getattr(self._policy.read(), name) for name in DEFAULTS}
         if passwords := self._policy.find_passwords():
             values[CREDENTIALS] = format_setting(CREDENTIALS, passwords)
-        if BACKUP_SECRET in call.registry.secrets:
-            values[BACKUP_CREDENTIALS] = format_setting(BACKUP_CREDENTIALS, "set")
+        for name, key in SETTING_SECRETS.items():
+            if key in call.registry.secrets:
+                values[name] = format_setting(name, "set")
         settings = [
             PolicySetting(name, values.get(name, ""), DEFAULTS.get(name, ""), description)
             for name, description in sorted(self._descriptions.items())
@@ -118,7 +118,7 @@ class PolicyRoutes:
             self._check_value(name, value)
         except ValueError as error:
             raise ApiError(400, str(error)) from None
-        if name != BACKUP_CREDENTIALS:
+        if name not in SETTING_SECRETS:
             await call.commit(SetPolicy(name, value))
             return
         try:

@@ -32,6 +32,7 @@ from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.notifier import Notifier
 from trimast.master.server.policy import CurrentPolicy
 from trimast.master.server.service_watch import ServiceWatch
 from trimast.master.server.shared_services import SharedServices
@@ -105,6 +106,7 @@ class Findings(Struct, frozen=True):
     services: ServiceWatch
     unsent_orders: UnsentOrders
     shared: SharedServices
+    notifier: Notifier
 
 
 class StatusRoutes:
@@ -257,6 +259,7 @@ class StatusRoutes:
             ],
             stale_templates=find_stale_templates(registry.access, self._health.list_hosts()),
             unsent_order=self._findings.unsent_orders.describe_last(registry.epoch),
+            notification_errors=self._findings.notifier.list_errors(),
         )
 
     def _find_last_decision(self) -> AutopilotDecision | None:

@@ -10,15 +10,19 @@ from trimast.master.api.jobs.stored_files import HoldFiles
 from trimast.master.api.jobs.time_limit_routes import TimeLimitRoutes
 from trimast.master.api.services.version_routes import VersionRoutes
 from trimast.master.server.change_watch import ChangeWatch
+from trimast.master.server.channels import Channels
 from trimast.model.policy import ClusterPolicy
 
 
 def build_job_routes(
-    changes: ChangeWatch, hold_files: HoldFiles, policy: Callable[[], ClusterPolicy] = ClusterPolicy
+    changes: ChangeWatch,
+    hold_files: HoldFiles,
+    policy: Callable[[], ClusterPolicy] = ClusterPolicy,
+    channels: Channels | None = None,
 ) -> list[object]:
     """Return the owners of the routes that submit and change jobs."""
     return [
-        JobRoutes(changes, hold_files, policy),
+        JobRoutes(changes, hold_files, policy, channels),
         CronRoutes(),
         ResultRoutes(),
         RetryRoutes(hold_files),

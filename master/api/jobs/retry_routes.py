@@ -10,14 +10,10 @@ from msgspec.structs import replace
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import may_read_output
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.bodies import JobActionRequest
 from trimast.master.api.jobs.names import find_job, show_name
 from trimast.master.api.jobs.parser import check_launchable
-from trimast.master.api.jobs.routes import (
-    JobActionRequest,
-    check_job_rules,
-    find_like,
-    find_revision,
-)
+from trimast.master.api.jobs.routes import check_job_rules, find_like, find_revision
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.registry.access.ownership import bind_stored_files

@@ -2,11 +2,10 @@
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 import msgspec
 import structlog
-from msgspec import Struct
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import (
@@ -17,6 +16,15 @@ from trimast.master.api.access.redaction import (
 )
 from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.bodies import (
+    JobActionRequest,
+    JobBatch,
+    JobStates,
+    JobStatesRequest,
+    Name,
+    OutputLocations,
+    ScaleRequest,
+)
 from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name, wait_for_earlier
 from trimast.master.api.jobs.parser import parse_job
@@ -34,8 +42,8 @@ from trimast.master.api.jobs.result_routes import forget_past
 from trimast.master.api.jobs.same_job import match_stored_job
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
 from trimast.master.api.jobs.waiters import wait_for_jobs
-from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
-from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
+from trimast.master.api.pages import Listing, PageRequest
+from trimast.master.api.router import WAIT_MAX_MS, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.registry.access.ownership import bind_stored_files
 from trimast.master.registry.jobs.names import choose_key, list_namesakes
@@ -44,12 +52,12 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.request_outcomes import JobRevision
 from trimast.master.server.change_watch import ChangeWatch
+from trimast.master.server.channels import Channels
 from trimast.master.views.cluster.restore_hold import validate_job_release
 from trimast.master.views.jobs.attempts import (
     LOCATED_MAX,
     AttemptRow,
     InstanceStates,
-    OutputLocation,
     attempt_rows,
     deciding_attempt,
     locate_outputs,
@@ -70,12 +78,11 @@ from trimast.model.access import Verb, team_of
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.names import BATCH_JOBS_MAX, KEY_MARK, NAME_CHARS_MAX, name_of
+from trimast.model.jobs.names import KEY_MARK, name_of
 from trimast.model.jobs.notes import list_notes, note_long_grace
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.rules import find_defaults, validate_job_rules
 from trimast.model.jobs.spec import JobSpec
-from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
 from trimast.model.releases import Rule
@@ -86,84 +93,18 @@ from trimast.process.event_loop import Slice, rest, run_in_slices
 
 log = structlog.get_logger()
 
-_Name = Annotated[str, msgspec.Meta(max_length=2 * NAME_CHARS_MAX)]
 _User = Annotated[str, msgspec.Meta(max_length=256)]
-
-
-class JobBatch(Body, frozen=True):
-    """Several jobs to submit.
-
-    Attributes:
-        jobs: Each is a body of `POST /v1/jobs`.
-    """
-
-    jobs: Annotated[list[msgspec.Raw], msgspec.Meta(max_length=BATCH_JOBS_MAX)]
-
-
-class JobActionRequest(Body, frozen=True):
-    """The details of an action.
-
-    Attributes:
-        reason: Why the job is held or cancelled. It is shown with the job.
-    """
-
-    reason: Annotated[str, msgspec.Meta(max_length=1_000)] = ""
-
-
-class ScaleRequest(Body, frozen=True):
-    """The new size of a service.
-
-    Attributes:
-        count: The number of instances. With 0, the service keeps its name and definition.
-    """
-
-    count: Annotated[int, msgspec.Meta(ge=0, le=SERVICE_COUNT_MAX)]
-
-
-class OutputLocations(Struct, frozen=True):
-    """Where the output of a range of instances is.
-
-    Attributes:
-        job: The job, as in the list of jobs.
-        locations: Groups that together contain each instance of the range once.
-        next: The `start` of the next range, or null if no later instance has ever started.
-        end: The number after the last instance of the range.
-        refusal: Why the caller may not read the output, or "".
-    """
-
-    job: JobRow
-    locations: list[OutputLocation]
-    next: int | None
-    end: int
-    refusal: str
-
-
-class JobStatesRequest(Body, frozen=True):
-    """The jobs to look up.
-
-    Attributes:
-        names: The names of the jobs.
-        until: With `wait_ms`, whether to wait until any or until all of them have finished.
-    """
-
-    names: Annotated[list[_Name], msgspec.Meta(max_length=ITEMS_MAX)]
-    until: Literal["any", "all"] = "all"
-
-
-class JobStates(Struct, frozen=True):
-    """The states of several jobs.
-
-    Attributes:
-        jobs: One item for each name, in the same order. It is null if there is no such job.
-    """
-
-    jobs: list[JobRow | None]
 
 
 class JobRoutes:
     def __init__(
-        self, changes: ChangeWatch, hold_files: HoldFiles, policy: Callable[[], ClusterPolicy]
+        self,
+        changes: ChangeWatch,
+        hold_files: HoldFiles,
+        policy: Callable[[], ClusterPolicy],
+        channels: Channels | None = None,
     ) -> None:
+        self._channels = channels
         self._hold_files = hold_files
         self._policy = policy
         self._changes = changes
@@ -175,11 +116,11 @@ class JobRoutes:
         call: Call,
         *,
         completed: bool = False,
-        name: _Name = "",
+        name: Name = "",
         label: tuple[str, ...] = (),
         state: JobState | None = None,
         owner: str = "",
-        search: _Name = "",
+        search: Name = "",
         details: bool = False,
     ) -> Listing[JobRow]:
         """List jobs, in the order of their submission.
@@ -284,7 +225,10 @@ class JobRoutes:
     async def _parse(self, body: str, defaults: dict[str, Any]) -> JobInfo:
         try:
             store = self._policy().default_store
-            return await read_input(len(body), parse_job, body, store, defaults)
+            job = await read_input(len(body), parse_job, body, store, defaults)
+            if self._channels is not None:
+                self._channels.check_recipients(self._policy(), job.policy.notify)
+            return job
         except ValueError as error:
             raise ApiError(400, str(error)) from None
 

@@ -18,6 +18,7 @@ from trimast.model.policy import (
     BACKUP_CREDENTIALS,
     CREDENTIALS,
     DEFAULTS,
+    SEALED_SETTINGS,
     SettingValue,
     find_setting_version,
     format_setting,
@@ -25,8 +26,9 @@ from trimast.model.policy import (
 from trimast.model.refusal import RefusalReason
 from trimast.model.releases import Rule
 
-BACKUP_SECRET: Final = SecretKey(BACKUP_CREDENTIALS, user="the cluster")
-"""The secret with the keys of the backup store. No user can have this name, so no job gets it."""
+SETTING_SECRETS: Final = {name: SecretKey(name, user="the cluster") for name in SEALED_SETTINGS}
+"""The secret of each of these settings. No user can have this name, so no job gets one."""
+BACKUP_SECRET: Final = SETTING_SECRETS[BACKUP_CREDENTIALS]
 
 _PROTECTIVE: Final = frozenset(
     {"agent_retention_ms", "history_retention_ms", "backups_kept", "agent_timeout_ms"}
@@ -69,8 +71,8 @@ class SetPolicy(Command):
     """Changes one setting of the policy.
 
     Attributes:
-        value: None for the default, and for `backup_credentials`.
-        sealed_credentials: The encrypted value of `backup_credentials`, or b"" for the default.
+        value: None for the default, and for `SEALED_SETTINGS`.
+        sealed_credentials: The encrypted value of one of those, or b"" for the default.
     """
 
     name: str
@@ -82,7 +84,7 @@ class SetPolicy(Command):
             return refused(RefusalReason.INVALID, "the cluster has no policy yet")
         if state.access.is_locking_out:
             return LOCKOUT_IN_PROGRESS  # The leader may have accepted this from the thief.
-        if self.name == BACKUP_CREDENTIALS:
+        if self.name in SEALED_SETTINGS:
             return self._set_secret(state, commit)
         values = dict(state.policy.values)
         values.pop(self.name, None)
@@ -94,10 +96,11 @@ class SetPolicy(Command):
         return APPLIED
 
     def _set_secret(self, state: RegistryState, commit: Commit) -> Outcome:
+        key = SETTING_SECRETS[self.name]
         if not self.sealed_credentials:
-            state.secrets.pop(BACKUP_SECRET, None)
+            state.secrets.pop(key, None)
             return APPLIED
-        return SetSecret(BACKUP_SECRET, self.sealed_credentials, is_text=True).apply(state, commit)
+        return SetSecret(key, self.sealed_credentials, is_text=True).apply(state, commit)
 
     def __str__(self) -> str:
         if self.sealed_credentials:

@@ -13,6 +13,7 @@ from trimast.master.registry.checkpoints.table import CheckpointTable
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import AttemptTable
 from trimast.master.registry.jobs.census import JobCensus
+from trimast.master.registry.jobs.outbox import Notification, Outbox, add_notification, find_news
 from trimast.master.registry.jobs.records import (
     Instance,
     JobRecord,
@@ -96,6 +97,7 @@ class JobsState:
     unused_attempts: dict[JobName, int] = field(default_factory=dict)
     manifests: ManifestQueue = field(default_factory=ManifestQueue)
     checkpoints: CheckpointTable = field(default_factory=CheckpointTable)
+    outbox: Outbox = field(default_factory=dict)
     census: JobCensus = field(default_factory=JobCensus)
     skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
@@ -251,6 +253,8 @@ class JobsState:
         if record.info.policy.is_service:
             self.attempts.compact(name)  # A service outlives any number of agents.
         record = self._with_modify_index(record)
+        if record.info.policy.notify:
+            self._notify(record, at_ms)
         self._account(name, record)
         self.records[name] = record
         if has_finished != (name in self.finished):
@@ -261,6 +265,24 @@ class JobsState:
             self.finished.setdefault(name)
         else:
             self.finished.pop(name, None)
+
+    def _notify(self, job: JobRecord, at_ms: int) -> None:
+        """Add the notifications about a change that is about to be stored."""
+        state = find_news(self.records.get(job.info.name), job, self.state_of(job))
+        if state is None:
+            return
+        for recipient in job.info.policy.notify:
+            notification = Notification(
+                recipient=recipient,
+                job=job.info.name,
+                index=self.commit_index,
+                clock_ms=at_ms - self.skew_ms,
+                state=state,
+                count=job.number_wanted,
+                done=job.done,
+                failed=job.number_failed,
+            )
+            add_notification(self.outbox, notification)
 
     def _record_successful_run(self, run: JobName, at_ms: int) -> None:
         """Store the time in the cron job, since the run may be evicted before the next is due."""

@@ -91,6 +91,8 @@ def define_job(
         "strategy": info.policy.strategy,
         "constraints": list(map(str, info.policy.constraints)),
         "begin": info.policy.begin_ms and format_iso_timestamp(info.policy.begin_ms),
+        "notify": may_read_output and info.policy.notify,
+        "notify_on": info.policy.notify_on,
         "after": dependencies,
         "input_from": tuple(map(show, info.policy.input_from)),
         "outputs": may_read_output and info.run.outputs,

@@ -115,7 +115,9 @@ from trimast.master.registry.frameworks.tasks import (
     UpdateTaskStatus,
 )
 from trimast.master.registry.jobs.cron import RunCronJob, TriggerCronJob
-from trimast.master.registry.jobs.records import ReservedRoom, StopReason, Survivor
+from trimast.master.registry.jobs.notifications import FinishNotifications
+from trimast.master.registry.jobs.outbox import Notification
+from trimast.master.registry.jobs.records import JobState, ReservedRoom, StopReason, Survivor
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.starts import (
@@ -287,6 +289,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
     RunCronJob(JOB, 60_000),
     TriggerCronJob(JOB, 61_000),
+    FinishNotifications((Notification("chat:ops", JOB, 7, 1_000, JobState.DONE, 2, 2, 0),)),
     SetPool(PoolInfo("cpu", "local", TWO_CORES, env=(("NAME", "value"),))),
     RequestMachines("cpu", ((AGENT, b"digest"),), "why"),
     MoveMachine(AGENT, Stage.REQUESTED, Stage.RELEASING, "why", is_failure=True),

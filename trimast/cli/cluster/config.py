@@ -12,6 +12,7 @@ from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.passwords import SALT_BYTES
 from trimast.model.policy import (
+    NOTIFICATION_SECRETS,
     SECRET_SETTINGS,
     ClusterPolicy,
     SettingValue,
@@ -69,8 +70,8 @@ def _format_row(setting: PolicySetting) -> Row:
 def set_setting(name: str, value: str, target: Target) -> None:
     """Change a setting on all masters, without a restart.
 
-    Durations may look like 90s or 365d, and sizes like 2G. For credentials and backup_credentials,
-    VALUE is the name of a file.
+    Durations may look like 90s or 365d, and sizes like 2G. For chat_webhooks and for credentials of
+    any kind, VALUE is the name of a file.
     """
     text = _read_text(name, value)
     with open_api(target) as api:
@@ -116,6 +117,10 @@ def _parse_first_values(
             name, equals, argument = assignment.partition("=")
             if not equals:
                 raise ValueError(f"{assignment!r:.80} is not NAME=VALUE (example: preempt=true)")
+            if name in NOTIFICATION_SECRETS:
+                raise ValueError(
+                    f"set {name} once the cluster runs: trimast config set {name} FILE"
+                )
             text = _read_text(name, argument)
             values[name] = parse_setting(name, text, secrets.token_bytes(SALT_BYTES))
         ClusterPolicy.from_values(values).check()

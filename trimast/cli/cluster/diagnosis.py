@@ -181,6 +181,7 @@ def diagnose(
         problems += find_job_problems(summary)
         problems += _owner_problems(summary)
         problems += _pool_problems(summary)
+        problems += _notification_problems(summary)
     elif not problems:
         problems.append(Problem("no master reported the agents and jobs", "trimast status"))
     tolerance = 0
@@ -667,4 +668,12 @@ def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
     for name, error in summary.paused_pools.items():
         yield Problem(
             f"pool {name} is paused: {error}", f"fix the cause: trimast pool resume {name}"
+        )
+
+
+def _notification_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    for channel, error in summary.notification_errors.items():
+        yield Problem(
+            f"notifications by {channel} are waiting: {error}",
+            "check that server, and its settings in: trimast config",
         )

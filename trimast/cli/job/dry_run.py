@@ -26,6 +26,9 @@ class _ReadOnlyClient(ApiClient):
         super().__init__([], 0)
         self._api = api
 
+    def get(self, path: str, /, **query: Any) -> Document:
+        return self._api.get(path, **query)
+
     def query(self, path: str, body: Document, /, **query: Any) -> Document:
         return self._api.query(path, body, **query)
 

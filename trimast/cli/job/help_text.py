@@ -75,6 +75,7 @@ OPTION_GROUPS: Final = {
         "--update-progress-deadline"
     ),
     "Cron jobs": "--cron --cron-time-zone --cron-overlap --cron-max-delay",
+    "Notifications": "--notify --notify-on",
     "Connection": "--cluster --master --dir --timeout",
 }
 """The sections of `--help`."""

@@ -468,6 +468,22 @@ JOB_OPTIONS: Final = (
         metavar="TIME",
     ),
     JobOption(
+        "--notify",
+        "notify",
+        "Recipients of a message about the job: mail addresses, or chat:NAME for a chat that an"
+        " operator has set up. Can be repeated.",
+        kind="list",
+        metavar="RECIPIENT",
+    ),
+    JobOption(
+        "--notify-on",
+        "notify_on",
+        "When to notify: at the start, at any end, or only if the job should fail. Can be "
+        "repeated.",
+        kind="list",
+        metavar="EVENT",
+    ),
+    JobOption(
         "--file",
         "files",
         "Files and directories to upload into each sandbox. Can be repeated.",

@@ -2,7 +2,7 @@
 
 import re
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Annotated, Final
 
 from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
@@ -11,8 +11,6 @@ from trimast.model.specs import string_format
 from trimast.model.units import DURATION_PATTERN, SIZE_PATTERN, duration_ms, parse_size_mib
 
 NEVER: Final = "never"
-_YEAR_MIN: Final = 1971
-_YEAR_MAX: Final = 2999
 DURATION_MAX: Final = "365d"
 """Limit of every duration of a job. The Mesos codec caps those of health checks at a year."""
 
@@ -53,14 +51,11 @@ def parse_signal(text: str) -> str:
 
 def parse_moment(text: str) -> int:
     """Return a time in ISO 8601 with a zone as Unix time in milliseconds. Raises ValueError."""
-    with suppress(ValueError):
+    with suppress(ValueError, OverflowError):
         moment = datetime.fromisoformat(text)
-        if moment.tzinfo is not None and _YEAR_MIN <= moment.year <= _YEAR_MAX:
-            return round(moment.timestamp() * 1000)
-    raise ValueError(
-        f"{text[:40]!r} is not a time from {_YEAR_MIN} to {_YEAR_MAX} with a zone"
-        " (example: 2030-01-31T18:00Z)"
-    )
+        if moment.tzinfo is not None:
+            return max(0, round(moment.astimezone(UTC).timestamp() * 1000))
+    raise ValueError(f"{text[:40]!r} is not a time with a zone (example: 2030-01-31T18:00Z)")
 
 
 Moment = Annotated[str, string_format("^[0-9]{4}", parse_moment, "2030-01-31T18:00Z")]

@@ -27,6 +27,7 @@ from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
 from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.jobs.volumes import VolumeClaim
+from trimast.model.notifications import Event
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.releases import Rule
 from trimast.model.resources import Resources
@@ -216,6 +217,7 @@ class JobPolicy(Value):
         takes_name: Whether its submission takes the name from the user's earlier job.
         is_on_every_agent: The leader gives the service an instance for each agent that suits it.
         begin_ms: The wall clock time before which the job does not start, or 0.
+        notify, notify_on: The recipients of messages about the job, and the events that cause one.
     """
 
     is_service: bool
@@ -243,6 +245,8 @@ class JobPolicy(Value):
     takes_name: Annotated[bool, Since(Rule.REPLACE_JOBS)] = False
     is_on_every_agent: Annotated[bool, Since(Rule.EVERY_AGENT)] = False
     begin_ms: Annotated[int, Since(Rule.BEGIN_TIMES)] = 0
+    notify: Annotated[tuple[str, ...], Since(Rule.NOTIFICATIONS)] = ()
+    notify_on: Annotated[tuple[Event, ...], Since(Rule.NOTIFICATIONS)] = ()
 
 
 class JobInfo(Value):

@@ -27,6 +27,8 @@ def list_notes(job: JobInfo) -> list[str]:
             "image: each agent runs its own copy of a local image, so the instances may differ;"
             " give each build its own tag, or push it to a registry"
         )
+    if job.policy.is_service and {"end", "fail"}.intersection(job.policy.notify_on):
+        notes.append("notify: a service ends only when it stops for good, and not at a restart")
     return notes
 
 

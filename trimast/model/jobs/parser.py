@@ -52,6 +52,7 @@ from trimast.model.jobs.spec import (
 from trimast.model.jobs.validation import check_job
 from trimast.model.jobs.volume_syntax import parse_volumes
 from trimast.model.jobs.volumes import VolumeClaim
+from trimast.model.notifications import Event, check_recipient
 from trimast.model.operation import validate_container_path
 from trimast.model.ports import as_resources, number_of_ports, variable_of
 from trimast.model.resource_syntax import resources_from_text
@@ -223,7 +224,20 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         takes_name=spec.replace,
         is_on_every_agent=spec.every_agent,
         begin_ms=0 if spec.begin is None else parse_moment(spec.begin),
+        notify=tuple(dict.fromkeys(spec.notify)),
+        notify_on=_build_events(spec),
     )
+
+
+def _build_events(spec: JobSpec) -> tuple[Event, ...]:
+    if not spec.notify:
+        if spec.notify_on:
+            raise ValueError("notify_on: needs a recipient in `notify` (example: ada@example.org)")
+        return ()
+    with field_errors("notify"):
+        for recipient in spec.notify:
+            check_recipient(recipient)
+    return tuple(sorted(set(spec.notify_on))) or ("end",)
 
 
 def _build_routes(spec: JobSpec, template: TaskInfo) -> Routes | None:

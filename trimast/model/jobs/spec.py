@@ -45,6 +45,7 @@ from trimast.model.jobs.provenance import ProvenanceSpec
 from trimast.model.jobs.results import OUTPUTS_MAX
 from trimast.model.jobs.secrets import USES_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
+from trimast.model.notifications import RECIPIENTS_MAX, Event
 from trimast.model.specs import Spec, doc
 from trimast.model.units import AMOUNT_MAX
 
@@ -607,6 +608,23 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             example="2030-01-31T18:00Z",
         ),
     ] = None
+    notify: Annotated[
+        Annotated[list[str], Meta(max_length=RECIPIENTS_MAX)],
+        doc(
+            "Recipients of a message about the job: mail addresses, or `chat:NAME` for a chat that"
+            " an operator has set up.",
+            metavar="RECIPIENT",
+            example=["ada@example.org"],
+        ),
+    ] = []
+    notify_on: Annotated[
+        list[Event],
+        doc(
+            "When to `notify`: at the `start`, at any `end`, or only if the job should `fail`.",
+            metavar="EVENT",
+            unset="`end`",
+        ),
+    ] = []
 
 
 class ClientJobSpec(JobSpec, frozen=True, kw_only=True):

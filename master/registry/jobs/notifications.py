@@ -1,0 +1,28 @@
+"""The command that takes notifications out of the outbox."""
+
+from typing import ClassVar
+
+from trimast.master.registry.collections import drop_key
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.outbox import Notification
+from trimast.master.registry.outcome import APPLIED, Outcome
+from trimast.master.registry.state import RegistryState
+from trimast.model.notifications import channel_of
+from trimast.model.releases import Rule
+from trimast.model.strings import pluralize
+
+
+class FinishNotifications(Command):
+    """Removes notifications that were sent or given up."""
+
+    SINCE: ClassVar[int] = Rule.NOTIFICATIONS
+
+    notifications: tuple[Notification, ...]
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        for notification in self.notifications:
+            drop_key(state.jobs.outbox, channel_of(notification.recipient), notification)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"finish {pluralize(len(self.notifications), 'notification')}"
