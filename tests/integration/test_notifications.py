@@ -106,7 +106,7 @@ def test_mail_outlasts_an_untrusted_server_and_a_failover(cluster, tls, tmp_path
         leader = cluster.leader()
         cluster.kill(leader)
         cluster.run("config", "set", "notify_ca_file", str(tmp_path / "ca.pem"))
-        assert eventually(lambda: server.messages)
+        assert eventually(lambda: bool(server.messages))
         cluster.revive(leader)
         assert eventually(lambda: "notifications" not in read_problems(cluster))
     assert server.list_subjects("fit") == ["[prod] Job fit has failed"]

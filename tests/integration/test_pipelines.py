@@ -87,8 +87,8 @@ def test_a_service_starts_after_a_healthy_one_and_follows_the_agents(cluster, tm
         f'[health]\ncommand = "test -e {ready}"\ndelay = "0s"\ninterval = "1s"\n'
     )
     cluster.run("submit", str(job_file), user="ada")
-    service = ("submit", "--name", "logs", "--service", "--every-agent", "--after", "db")
-    service += ("--update-min-healthy-time", "1s", "--lost-after", "2s")
+    service = ["submit", "--name", "logs", "--service", "--every-agent", "--after", "db"]
+    service += ["--update-min-healthy-time", "1s", "--lost-after", "2s"]
     cluster.run(*service, "--", "sleep", "600", user="ada")
     assert "db (until it is healthy)" in cluster.run("explain", "logs", user="ada")
     ready.touch()

@@ -243,6 +243,7 @@ class ClusterSummary(TypedDict):
     short_services: list[ShortService]
     stale_templates: list[StaleTemplate]
     unsent_order: str
+    notification_errors: NotRequired[dict[str, str]]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -634,7 +635,7 @@ class JobRow(TypedDict):
     command: str
     error: str
 
-# trimast.master.api.jobs.routes.JobStates
+# trimast.master.api.jobs.bodies.JobStates
 class JobStates(TypedDict):
     jobs: list[JobRow | None]
 
@@ -875,7 +876,7 @@ class OutputLocation(TypedDict):
     is_empty: NotRequired[bool]
     ran_on: NotRequired[str]
 
-# trimast.master.api.jobs.routes.OutputLocations
+# trimast.master.api.jobs.bodies.OutputLocations
 class OutputLocations(TypedDict):
     job: JobRow
     locations: list[OutputLocation]
@@ -1099,6 +1100,7 @@ class Submission(TypedDict):
     is_changed: bool
     warnings: list[str]
     notes: list[str]
+    key: NotRequired[str]
 
 # trimast.master.views.access.suspect_work.SuspectWork
 class SuspectWork(TypedDict):
