@@ -30,6 +30,7 @@ from trimast.model.notifications import (
 )
 from trimast.model.policy import CHAT_WEBHOOKS, MAIL_CREDENTIALS, ClusterPolicy
 from trimast.model.strings import printable
+from trimast.net.client.sessions import create_session, load_authorities
 from trimast.process.fair_threads import FairThreads
 
 TIMEOUT_S: Final = 20.0
@@ -89,7 +90,7 @@ class Channels:
             raise NotSent(error)
         link = f"{origin}/#/job/{quote(spell_key(notification.job), safe='')}"
         try:
-            tls = await self._threads.run(_create_tls, policy.notify_ca_file)
+            tls = await self._threads.run(load_authorities, policy.notify_ca_file or None)
         except OSError as error:
             raise NotSent(f"notify_ca_file cannot be read: {error}") from None
         if channel_of(notification.recipient) != MAIL:
@@ -136,13 +137,6 @@ def _summarize(notification: Notification, name: str) -> str:
     return f"{summary} ({counts}, of {notification.count} instances)"
 
 
-def _create_tls(ca_file: str) -> ssl.SSLContext:
-    tls = ssl.create_default_context()
-    if ca_file:
-        tls.load_verify_locations(ca_file)
-    return tls
-
-
 def _mail(server: MailServer, credentials: str, message: EmailMessage, tls: ssl.SSLContext) -> None:
     if credentials and server.scheme == "smtp+plain":
         raise NotSent("mail_credentials are not sent without TLS; reset them, or use smtp://")
@@ -176,7 +170,7 @@ async def _post(url: str, text: str, tls: ssl.SSLContext) -> None:
     timeout = aiohttp.ClientTimeout(TIMEOUT_S)
     try:
         async with (
-            aiohttp.ClientSession(timeout=timeout, trust_env=True) as session,
+            create_session(outside=True, timeout=timeout) as session,
             session.post(url, json={"text": text}, ssl=tls, allow_redirects=False) as response,
         ):
             status = response.status

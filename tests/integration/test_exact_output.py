@@ -45,7 +45,7 @@ def read_through_restart(cluster, reader, name):
 
 
 def find_job(cluster, prefix):
-    """Return the whole name of a job, to which `trimast run` has added a suffix."""
+    """Return the whole name of the job that begins with a prefix."""
     listings = (cluster.run("jobs", "--json", *more, user="ann") for more in ((), ("--completed",)))
     names = (job["name"] for listing in listings for job in json.loads(listing))
     return next(name for name in names if name.startswith(prefix))

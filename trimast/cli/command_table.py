@@ -157,6 +157,7 @@ _EQUIVALENTS: Final = {
     "job rollback": "rollback",
     "job scale": "scale",
     "job time-limit": "time-limit",
+    "job trigger": "trigger",
     "job versions": "versions",
     "task files": "files",
     "task pause": "pause",

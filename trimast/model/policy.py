@@ -204,7 +204,7 @@ class ClusterPolicy:
     """Sender address of that mail. By default, trimast@ and the host of mail_server."""
     notify_ca_file: Annotated[str, Since(Rule.NOTIFICATIONS)] = ""
     """PEM file on each master with the authorities that certify mail_server and chat_webhooks,
-    besides those of the system.
+    besides those of the system. A master reads each file once.
     """
 
     @classmethod

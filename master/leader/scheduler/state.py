@@ -154,7 +154,8 @@ class JobScheduler(Struct):
         policy = job.info.policy
         if policy.is_on_every_agent:
             self.on_every_agent[name] = None
-        if not policy.is_service or policy.strategy is not Strategy.SPREAD or job.info.count < 2:
+        can_spread = policy.is_service and job.info.count > 1 and not policy.is_on_every_agent
+        if not can_spread or policy.strategy is not Strategy.SPREAD:
             self.spreading.pop(name, None)
         elif name not in self.spreading:
             self.spreading[name] = Spreading()

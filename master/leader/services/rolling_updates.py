@@ -6,7 +6,7 @@ fits, nothing is stopped.
 """
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec import Struct, field
 
@@ -27,6 +27,7 @@ from trimast.master.leader.services.replacements import (
     replace_instances,
 )
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.submission import FinishUpdate, ScaleJob, SubmitJob
 from trimast.master.registry.services.progress import FinishRestart, RecordProgress
@@ -41,6 +42,8 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import task_id_of
 from trimast.model.refusal import Refused
+
+POSTPONED_EVERY_MS: Final = 10_000
 
 
 class _Survey(Struct):
@@ -118,11 +121,20 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     keep_room_for_replacements(state, job.info.name, now_ms)
     if job.is_updating and job.progress is None:
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
+    if job.is_early(state.wall_ms(now_ms)) or is_blocked(state.registry, job):
+        return _postpone_deadline(state, job, now_ms)
     # After a failover or a partition, agents may report that their instances have become healthy.
     is_settling = state.listening_ms(now_ms) < state.brake.grace_until_ms
     counted_ms = state.clock_ms(now_ms - rollouts.extension_ms(job))
     is_late = not is_settling and is_overdue(job, counted_ms)
     return _next_step(state, rollouts, job, now_ms, is_late=is_late)
+
+
+def _postpone_deadline(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEffect]:
+    """Keep the wait for a `begin` or a dependency from counting as a lack of progress."""
+    if job.progress is None or state.clock_ms(now_ms) - job.progress.at_ms < POSTPONED_EVERY_MS:
+        return []
+    return [propose(state, RecordProgress(job.info.name, job.version, ()), now_ms)]
 
 
 def _next_step(

@@ -13,6 +13,7 @@ from trimast.cli.job.submit import _from_file, submit
 from trimast.jobs.description import BadDescription
 from trimast.jobs.request import parse_job
 from trimast.jobs.script_files import refuse_directives
+from trimast.model.jobs.choices import SLURM_MAIL
 from trimast.slurm import guide
 
 
@@ -106,9 +107,24 @@ def test_all_that_is_harmless_is_one_warning(capsys: pytest.CaptureFixture[str])
     assert capsys.readouterr().err.splitlines() == [
         "trimast: warning: these parts of the request have no effect on Trimast:",
         "  job.sh:5: is indented or follows a command, so sbatch ignores it too",
-        "  job.sh:3: --mail-type END: Trimast sends no mail",
+        "  job.sh:3: --mail-type END: needs an address, as in --mail-user=ada@example.org",
         "  $SLURM_ODD: is not set in this job",
     ]
+
+
+@pytest.mark.parametrize(
+    ("types", "events"),
+    [("", ["end"]), ("--mail-type=begin --mail-type FAIL,REQUEUE", ["fail", "start"])],
+)
+def test_mail_is_requested_only_for_the_case_that_there_is_a_server(types, events) -> None:
+    fields = prepare(f"--mail-user=ada@example.org {types}").job.to_fields()
+    assert fields[SLURM_MAIL] == {"notify": ["ada@example.org"], "notify_on": events}
+    assert "notify" not in fields
+
+
+@pytest.mark.parametrize("options", ["--mail-user=$USER", "--mail-user=a@b.org --mail-type=NONE"])
+def test_a_script_without_usable_mail_options_still_runs(options: str) -> None:
+    assert SLURM_MAIL not in prepare(options).job.to_fields()
 
 
 def test_variables_rank_between_the_script_and_the_command_line(

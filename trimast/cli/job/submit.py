@@ -476,7 +476,7 @@ def run(
         return
     pool = ConnectionPool()
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client, closing(pool):
-        submission = _submit_run(client, job)
+        submission = _submit_run(client, job, may_rename=not options["replace"])
         name = pin_name(submission)
         watch = JobWatch(
             masters,
@@ -510,18 +510,26 @@ def run(
     click.get_current_context().exit(exit_code)
 
 
-def _submit_run(client: JobApi, job: JobRequest) -> Submission:
-    """Submit the job of `trimast run`, and cancel it if that is interrupted."""
+def _submit_run(client: JobApi, job: JobRequest, *, may_rename: bool) -> Submission:
+    """Submit the job of `trimast run`, and cancel it if that is interrupted.
+
+    Args:
+        may_rename: Add a suffix to its name, if not all masters know `replace`.
+    """
     name = job.verbatim["name"]
     replaces = job.verbatim.get("replace")
     try:
         return client.submit(job, print_summary)
     except InvalidRequest, MasterOutdated:
-        if not replaces:
+        if not (replaces and may_rename):
             raise
-        # Not all masters know `replace`. Any other error is raised again.
+        # An error with another cause is raised again.
         fields = {key: value for key, value in job.verbatim.items() if key != "replace"}
-        return _submit_run(client, job._replace(verbatim={**fields, "name": new_name([name])}))
+        renamed = job._replace(verbatim={**fields, "name": new_name([name])})
+        submission = _submit_run(client, renamed, may_rename=False)
+        note = f"the job is {submission['name']}, because not all masters are upgraded"
+        click.echo(f"trimast: {note}", err=True)
+        return submission
     except KeyboardInterrupt:
         if replaces:  # The name may still mean the earlier job.
             click.echo(f"trimast: {name} may have been submitted; see: trimast jobs", err=True)

@@ -115,3 +115,12 @@ def test_health_releases_a_job_only_once_all_masters_agree(cluster: JobCluster) 
     cluster.registry.rules_version = Rule.AWAIT_HEALTH
     cluster.wait(2_000)
     assert cluster.state() == "running"
+
+
+def test_an_update_does_not_fail_while_its_service_waits(cluster: JobCluster) -> None:
+    fields = {"count": 1, "begin": moment(cluster, 60_000), "update": {"progress_deadline": "30s"}}
+    cluster.deploy("v1", **fields)
+    cluster.deploy("v2", **fields)
+    cluster.wait(60_000)
+    cluster.settle(15_000)
+    assert (cluster.count("v2"), cluster.job("web").is_updating) == (1, False)
