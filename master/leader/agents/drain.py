@@ -96,8 +96,6 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     overdue: list[InstanceId] = []
     limit = STOPPED_MAX
     jobs = state.registry.jobs
-    # A service on every agent, such as a log collector, is the last to leave.
-    is_vacated = not has_own_tasks(state.registry, agent.agent_id)
     for task in state.registry.tasks_of_agent(agent.agent_id):
         if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
@@ -107,11 +105,14 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
         if task.framework_id == JOBS:
             instance_id = task.instance_id
             policy = jobs.records[instance_id.job].info.policy
-            can_move = policy.is_service and not policy.is_on_every_agent
-            if is_overdue or is_vacated:
+            if policy.is_on_every_agent and not is_overdue:
+                if has_own_tasks(state.registry, agent.agent_id):
+                    continue  # Such a service, like a log collector, is the last to leave.
+                is_overdue = True
+            if is_overdue:
                 overdue.append(instance_id)
                 limit -= 1
-            elif can_move and not jobs.is_outgoing(instance_id):
+            elif policy.is_service and not jobs.is_outgoing(instance_id):
                 moving.setdefault(instance_id.job, []).append(instance_id.number)
         elif is_overdue:
             order = RequestKill(task.framework_id, task.info.task_id, None)

@@ -128,6 +128,8 @@ def _search(snapshot: Snapshot, count: int) -> None:
     # the best of the cluster.
     missing = max(SAMPLE, count)
     for agent_id in candidate_agents(snapshot.cluster, job):
+        if job.policy.is_on_every_agent and snapshot.running_on(agent_id):
+            continue  # Most agents have their instance, and a room for each would be slow.
         room = snapshot.add(agent_id)
         # A job that spreads keeps searching for agents that run none of its instances.
         is_crowded = job.policy.strategy is Strategy.SPREAD and room.running > 0

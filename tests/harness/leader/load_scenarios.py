@@ -283,6 +283,15 @@ def spread_a_service(meter: Meter, size: Size) -> dict[str, int]:
     return cluster.peaks
 
 
+def cover_all_agents(meter: Meter, size: Size) -> dict[str, int]:
+    """Start a service on every agent, and let the leader compare it with the agents again."""
+    cluster = _create_connected_cluster(meter, size)
+    _submit_job(cluster, service=True, every_agent=True)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == size.agents)
+    cluster.wait(2_000)
+    return cluster.peaks
+
+
 def drain_all_agents(meter: Meter, size: Size) -> dict[str, int]:
     """Drain all agents with the same deadline, at which their tasks are killed."""
     cluster = _create_connected_cluster(meter, size)
@@ -392,6 +401,7 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     update_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
     move_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
     spread_a_service: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
+    cover_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     drain_all_agents: Size(agents=140, tasks_per_agent=20, frameworks=10),
 }
 """All scenarios, each with the size at which its iterations must still be short.

@@ -30,6 +30,7 @@ from tests.harness.leader.load_scenarios import (
     Scenario,
     Size,
     accept_an_offer,
+    cover_all_agents,
     drain_all_agents,
     evacuate_checkpoints,
     fail_all_instances,
@@ -123,6 +124,13 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
         "apply SurgeInstances": 2,
         "decided SurgeInstances": 3,
     },
+    cover_all_agents: {
+        # `_search` passes the agents that have their instance.
+        # That exceeds the bound from about 2,500 agents.
+        "MAKE_OFFERS": 34,
+        # `_numbers_down` walks over all instances of the service.
+        "decided ScaleJob": 8,
+    },
     # A drain calls `find_replaceable` too.
     move_a_service: {"DRAIN_AGENTS": 232},
     drain_all_agents: {
@@ -179,6 +187,7 @@ BATCH_SIZES: Final = {
     "leader.scheduler.starts.SAMPLE": BatchSize(small=10, verified=64),
     "leader.scheduler.starts.STARTED_MAX": BatchSize(small=10, verified=50),
     "leader.scheduler.state.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
+    "leader.services.every_agent.BATCH": BatchSize(small=10, verified=200),
     "leader.services.spreading.EXAMINED_MAX": BatchSize(small=10, verified=100),
     "leader.takeover.RESUMED_MAX": BatchSize(small=10, verified=100),
     "server.admission.PRESENTED_MAX": BatchSize(small=10, verified=100),
@@ -233,6 +242,7 @@ def test_every_periodic_task_is_measured() -> None:
         forget_all_agents,
         inherit_a_deep_queue,
         spread_a_service,
+        cover_all_agents,
     ):
         assert scenario in FULL_SIZES
         kinds.update(scenario(count_lines, replace(SMALL, agents=30)))

@@ -34,7 +34,7 @@ from tests.harness.leader.random_cluster import (
     check_isolation,
     place_beside_rivals,
 )
-from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY, OF_TEAMS
+from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY, NOT_DRAWN, OF_TEAMS
 from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
 from tests.harness.leader.rules_run import RandomRulesRun
 from tests.simulation.seeds import with_long
@@ -64,7 +64,7 @@ def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_every_field_of_a_job_is_drawn() -> None:
-    assert {*CHOICES, *DRAWN_SEPARATELY, *OF_TEAMS} == set(JobSpec.__struct_fields__)
+    assert {*CHOICES, *DRAWN_SEPARATELY, *OF_TEAMS, *NOT_DRAWN} == set(JobSpec.__struct_fields__)
 
 
 @pytest.mark.parametrize("seed", with_long(SEEDS, short=6))

@@ -1,5 +1,7 @@
 """A service with `every_agent` follows the agents, and leaves the instances on the others alone."""
 
+from random import Random
+
 import pytest
 from msgspec.structs import replace
 
@@ -15,6 +17,7 @@ from trimast.master.views.services.rollouts import describe_rollout
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.task_lifecycle import TaskState
 
 A1, A2, A3 = map(AgentId, ("a1", "a2", "a3"))
 
@@ -159,3 +162,40 @@ def test_it_neither_grows_a_pool_nor_keeps_its_machines() -> None:
 def test_fields_that_contradict_it_are_refused(fields) -> None:
     with pytest.raises(ValueError, match="every_agent: "):
         job_from_fields({"command": "true", "service": True, "every_agent": True, **fields})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(40))
+def test_after_random_events_each_usable_agent_has_one_instance(seed: int) -> None:
+    random = Random(seed)
+    cluster = start()
+    connected = {A1, A2, A3}
+    for step in range(25):
+        agent_id = AgentId(f"a{random.randint(2, 6)}")
+        match random.choice(("connect", "connect", "lose", "drain", "update", "crash", "elect")):
+            case "connect" if agent_id not in connected:
+                cluster.connect(agent_id, an_agent())
+                connected.add(agent_id)
+            case "lose" if agent_id in connected:
+                cluster.disconnect(agent_id)
+                cluster.running[agent_id].clear()
+                connected.remove(agent_id)
+            case "drain" if agent_id in connected:
+                cluster.decide(DrainAgent(agent_id, random.choice((Drain(None), None))))
+            case "update":
+                deploy(cluster, f"v{step}")
+            case "crash":
+                cluster.end(*cluster.all_running[:1], state=TaskState.FAILED)
+            case "elect":
+                cluster.elect()
+                for known in sorted(connected):
+                    cluster.connect(known, cluster.registry.agents[known].info)
+        cluster.settle(random.choice((100, 1_000, 15_000)))
+        assert all(len(tasks) <= 1 for tasks in cluster.running.values())
+    for agent_id in sorted(cluster.running.keys() - connected):
+        cluster.connect(agent_id, an_agent())
+    cluster.settle(90_000)
+    usable = {agent.agent_id for agent in cluster.registry.agents.values() if agent.drain is None}
+    assert hosts(cluster).keys() == usable
+    assert len({program for program, _ in cluster.programs()}) == 1
+    assert not cluster.job("web").is_updating
