@@ -74,6 +74,7 @@ def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: P
                 "is_changed": is_first,
                 "warnings": [],
                 "notes": [],
+                "key": "web",
             }
     with urlopen(f"http://{master.http}/v1/jobs?completed=true") as response:
         states = {row["name"]: row["state"] for row in json.load(response)["items"]}

@@ -81,6 +81,7 @@ def test_responses_have_the_described_form(ask: Ask) -> None:
         "is_changed": True,
         "warnings": [],
         "notes": [],
+        "key": "described",
     }
     job = "/v1/jobs/{name}"
     ask("POST", "/v1/jobs/described/hold", f"{job}/hold", {"reason": "x"})

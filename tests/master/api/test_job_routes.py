@@ -38,6 +38,7 @@ async def test_a_job_can_be_submitted_shown_held_and_cancelled(edge: JobEdge, se
         "is_changed": True,
         "warnings": [],
         "notes": [],
+        "key": "job",
     }
     shown = await send("GET /v1/jobs/last")
     assert [each["task_id"] for each in shown["instances"]] == ["job.0.0", "job.1.0"]

@@ -41,7 +41,7 @@ DETAILS_OF_LISTED = """
     instances waiting prefetched postponed failing surging running finished dependents readers
     numbered awaited
     past_of sizes bytes_of open_of finished_of route_claims attempts survivors_on survivors_of
-    manifests checkpoints blocks census identities login_expiries logins handovers
+    outbox manifests checkpoints blocks census identities login_expiries logins handovers
 """
 HISTORY = """
     completed_tasks completed_frameworks usage requests unused_attempts revoked_users accounts
