@@ -190,6 +190,8 @@ def test_after_random_events_each_usable_agent_has_one_instance(seed: int) -> No
                 cluster.elect()
                 for known in sorted(connected):
                     cluster.connect(known, cluster.registry.agents[known].info)
+            case _:
+                pass
         cluster.settle(random.choice((100, 1_000, 15_000)))
         assert all(len(tasks) <= 1 for tasks in cluster.running.values())
     for agent_id in sorted(cluster.running.keys() - connected):
