@@ -4,6 +4,7 @@ import os
 import re
 import reprlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import date
 from functools import cache
 from itertools import count
 from pathlib import Path
@@ -29,12 +30,15 @@ RESERVED_BY_MAP: Final = (
     "gang",
     "cron",
     "oom_policy",
+    "replace",
+    "every_agent",
 )
 """The fields that `map` sets itself, or that do not apply to calls."""
 RESERVED_BY_DASK: Final = (
     "array",
     "count",
     "cron",
+    "every_agent",
     "gang",
     "grid",
     "items",
@@ -42,6 +46,7 @@ RESERVED_BY_DASK: Final = (
     "service",
 )
 """The fields that do not apply to Dask workers."""
+NEEDS_NAME: Final = "replace: needs the `name` that the job is to take"
 FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
 )
@@ -184,6 +189,8 @@ def _check(field: str, value: Any) -> None:
         case list() | tuple():
             for item in value:
                 _check(field, item)
+        case date() if field == "begin":
+            pass
         case None | bool() | int() | float():
             pass
         case _:

@@ -64,20 +64,26 @@ class Rule:
     SPREAD_SERVICES: Final = _RELEASE_2_0
     USE_HOME_OF_ACCOUNTS: Final = _RELEASE_2_0
 
+    AWAIT_HEALTH: Final = _RELEASE_2_1
     BACKUPS_ON_AGENTS: Final = _RELEASE_2_1
+    BEGIN_TIMES: Final = _RELEASE_2_1
     COPY_RUNNING_CHECKPOINTS: Final = _RELEASE_2_1
     DRILLS: Final = _RELEASE_2_1
     DROP_OUTDATED_HOLDS: Final = _RELEASE_2_1
     END_TASKS_BY_DEADLINE: Final = _RELEASE_2_1
     GANGS_START_TOGETHER: Final = _RELEASE_2_1
+    EVERY_AGENT: Final = _RELEASE_2_1
     KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
     LEASES: Final = _RELEASE_2_1
     LIMIT_GRACE_PERIODS: Final = _RELEASE_2_1
     MEASURE_RUNS: Final = _RELEASE_2_1
+    NOTIFICATIONS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
+    REPLACE_JOBS: Final = _RELEASE_2_1
     REQUEUE_SCRIPTS: Final = _RELEASE_2_1
     SHARED_SETTINGS: Final = _RELEASE_2_1
+    TRIGGER_CRON_JOBS: Final = _RELEASE_2_1
 
 
 CAPABILITIES: Final = {
@@ -92,13 +98,19 @@ ADDED_RESPONSE_KEYS: Final = {
     "AgentDetails": {"awaited_results"},
     "AgentRow": {"is_drained"},
     "AgentSummary": {"setup_problems"},
-    "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
+    "ClusterSummary": {
+        "keeps_unknown_results",
+        "notification_errors",
+        "scarce_checkpoints",
+        "scarce_results",
+    },
     "FilePart": {"end"},
     "JobDefinition": {"qualified_name"},
     "JobDetails": {"scarcity", "scarcity_note"},
     "InstanceRow": {"checkpoint", "killed_at_ms"},
     "JobRow": {"is_preparing", "is_unfetched"},
     "OutputLocation": {"is_empty", "other_holders", "ran_on"},
+    "Submission": {"key"},
     "UserDiskUse": {"unfetched_bytes"},
     "ProviderSettings": {"domain", "groups_separator", "scopes"},
     "SignOnSettings": {"has_client_secret"},

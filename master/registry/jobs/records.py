@@ -349,6 +349,7 @@ class JobRecord(Value):
         has_only_logs: Whether it was submitted with the label `ONLY_LOGS`, which `past` drops.
         awaits_copies: Whether it finishes only when its results have a second holder.
         has_kept_constraints: Whether it still has its constraints although it is in `past`.
+        is_replaced: Whether a later job has taken its name, so that only its key refers to it.
     """
 
     info: JobInfo
@@ -401,6 +402,7 @@ class JobRecord(Value):
     has_only_logs: bool = False
     awaits_copies: bool = False
     has_kept_constraints: bool = False
+    is_replaced: bool = False
 
     @property
     def user(self) -> str:
@@ -438,6 +440,10 @@ class JobRecord(Value):
     @property
     def is_rollout_paused(self) -> bool:
         return bool(self.held or self.cancelled or self.ended_at_ms) or not self.info.count
+
+    def is_early(self, wall_ms: int) -> bool:
+        """Return whether the job has not started, and its `begin` has yet to come."""
+        return not self.next and wall_ms < self.info.policy.begin_ms
 
     def at_version(self, version: int) -> JobRecord:
         """Return the job as the instances of an earlier version see it, or else the job itself.
@@ -550,6 +556,17 @@ class JobRecord(Value):
     def is_update_stopped(self) -> bool:
         """Whether the last rollout has stayed where it failed, instead of rolling back."""
         return bool(self.update_error and self.is_update_error_final)
+
+    @property
+    def number_wanted(self) -> int:
+        """The number of instances that it should have.
+
+        A service on every agent withdraws the instance of an agent that leaves. Lowering `count`
+        would stop the last instance instead.
+        """
+        if self.info.policy.is_on_every_agent:
+            return self.info.count - self.withdrawn.bit_count()
+        return self.info.count
 
     @property
     def number_failed(self) -> int:

@@ -13,6 +13,7 @@ from trimast.master.registry.checkpoints.table import CheckpointTable
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import AttemptTable
 from trimast.master.registry.jobs.census import JobCensus
+from trimast.master.registry.jobs.outbox import Notification, Outbox, add_notification, find_news
 from trimast.master.registry.jobs.records import (
     Instance,
     JobRecord,
@@ -53,7 +54,8 @@ class JobsState:
             query them, and other jobs can depend on them.
         dependents: The jobs that depend on each job.
         readers: The unfinished jobs that have each job in their `input_from`.
-        numbered: The keys in `records` and `past` that differ from their names, by name.
+        numbered: The keys in `records` and `past` that differ from their names, by name. Those of
+            replaced jobs are left out, so that their number slows no lookup down.
         awaited: The keys of that kind that are in `dependents`, by name.
         past_of: The names in `past` by owner, oldest first.
         blocks: The names in `records` by `index // INDEXES_PER_BLOCK`, so that a listing can seek.
@@ -95,6 +97,7 @@ class JobsState:
     unused_attempts: dict[JobName, int] = field(default_factory=dict)
     manifests: ManifestQueue = field(default_factory=ManifestQueue)
     checkpoints: CheckpointTable = field(default_factory=CheckpointTable)
+    outbox: Outbox = field(default_factory=dict)
     census: JobCensus = field(default_factory=JobCensus)
     skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
@@ -229,7 +232,8 @@ class JobsState:
         if record.cancelled and record.awaits_copies:
             record = replace(record, awaits_copies=False)
         # A service that was scaled to 0 waits to be scaled up again.
-        has_no_work_left = not (record.unstarted or record.schedule) and record.info.count > 0
+        may_grow = not record.info.count or record.info.policy.is_on_every_agent
+        has_no_work_left = not (record.unstarted or record.schedule or may_grow)
         is_complete = has_no_work_left and not record.awaits_copies
         has_finished = not open_instances and (bool(record.cancelled) or is_complete)
         if has_finished and record.ended_at_ms is None:
@@ -249,6 +253,8 @@ class JobsState:
         if record.info.policy.is_service:
             self.attempts.compact(name)  # A service outlives any number of agents.
         record = self._with_modify_index(record)
+        if record.info.policy.notify:
+            self._notify(record, at_ms)
         self._account(name, record)
         self.records[name] = record
         if has_finished != (name in self.finished):
@@ -259,6 +265,24 @@ class JobsState:
             self.finished.setdefault(name)
         else:
             self.finished.pop(name, None)
+
+    def _notify(self, job: JobRecord, at_ms: int) -> None:
+        """Add the notifications about a change that is about to be stored."""
+        state = find_news(self.records.get(job.info.name), job, self.state_of(job))
+        if state is None:
+            return
+        for recipient in job.info.policy.notify:
+            notification = Notification(
+                recipient=recipient,
+                job=job.info.name,
+                index=self.commit_index,
+                clock_ms=at_ms - self.skew_ms,
+                state=state,
+                count=job.number_wanted,
+                done=job.done,
+                failed=job.number_failed,
+            )
+            add_notification(self.outbox, notification)
 
     def _record_successful_run(self, run: JobName, at_ms: int) -> None:
         """Store the time in the cron job, since the run may be evicted before the next is due."""
@@ -356,7 +380,7 @@ class JobsState:
         if earlier := self.past.pop(name, None):
             drop_key(self.past_of, earlier.owner, name)
         self.past[name] = record
-        self._index_name(name)
+        self._index_name(record)
         self.past_of.setdefault(record.owner, {})[name] = None
 
     def forget_past(self, job: JobName) -> None:
@@ -367,12 +391,22 @@ class JobsState:
             drop_key(self.numbered, name_of(job), job)
             self.attempts.forget(job)
 
-    def _index_name(self, key: JobName) -> None:
-        if KEY_MARK in key:
+    def release_name(self, job: JobRecord, at_ms: int) -> None:
+        """Leave the name of a listed or evicted job to a later one."""
+        key = job.info.name
+        drop_key(self.numbered, name_of(key), key)
+        if key in self.records:
+            self.put(replace(job, is_replaced=True), at_ms)
+        else:
+            self.past[key] = replace(job, is_replaced=True)
+
+    def _index_name(self, record: JobRecord) -> None:
+        key = record.info.name
+        if KEY_MARK in key and not record.is_replaced:
             add_key(self.numbered, name_of(key), key)
 
     def _index_new(self, record: JobRecord) -> None:
-        self._index_name(record.info.name)
+        self._index_name(record)
         add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)
         for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None

@@ -3,11 +3,10 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from trimast.master.registry.jobs.images import current_image, find_pin, pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
-from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.image_reference import is_tag
@@ -17,7 +16,7 @@ from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.provenance import decode_provenance
 from trimast.model.task import image_name_of
-from trimast.model.units import duration_text
+from trimast.model.units import duration_text, format_iso_timestamp
 from trimast.model.value import Value
 
 CHARS_MAX: Final = 4_000
@@ -51,8 +50,7 @@ def define_job(
     dependencies: list[str] = []
     for dependency in info.policy.after:
         suffix = ":any" if dependency.may_fail else ""
-        shown = replace(dependency, job=JobName(show(dependency.job)))
-        dependencies.append(f"{shown}{suffix}")
+        dependencies.append(dependency.describe(show(dependency.job)) + suffix)
     # False and empty values are dropped below, so `condition and value` is an optional field.
     fields = {
         **command_fields,
@@ -72,10 +70,11 @@ def define_job(
             for mapping in mappings
         ],
         "volumes": _describe_volumes(info),
-        "count": info.count,
+        "count": not info.policy.is_on_every_agent and info.count,
+        "every_agent": info.policy.is_on_every_agent,
         "calls": info.run.calls,
         "max_parallel": info.policy.max_parallel < info.count and info.policy.max_parallel,
-        "max_per_agent": info.policy.max_per_agent,
+        "max_per_agent": not info.policy.is_on_every_agent and info.policy.max_per_agent,
         "gang": info.policy.is_gang,
         "service": info.policy.is_service,
         "cron": info.policy.cron
@@ -91,6 +90,9 @@ def define_job(
         "priority": info.policy.priority,
         "strategy": info.policy.strategy,
         "constraints": list(map(str, info.policy.constraints)),
+        "begin": info.policy.begin_ms and format_iso_timestamp(info.policy.begin_ms),
+        "notify": may_read_output and info.policy.notify,
+        "notify_on": info.policy.notify_on,
         "after": dependencies,
         "input_from": tuple(map(show, info.policy.input_from)),
         "outputs": may_read_output and info.run.outputs,

@@ -53,7 +53,7 @@ COMMON_OPTIONS: Final = {
 }
 """The options that `-h` lists, each with a summary that fits on one line."""
 OPTION_GROUPS: Final = {
-    "Job": "--name --label --wait --json --dry-run --check-index --owner",
+    "Job": "--name --replace --label --wait --json --dry-run --check-index --owner",
     "Command": "--env --secret --cwd --user --clean --tty --no-stdin",
     "Resources": "--cpus --memory --memory-limit --oom-policy --gpus --resources",
     "Job arrays and sweeps": "--count --array --each-line --each-row --grid --max-parallel --gang",
@@ -64,15 +64,18 @@ OPTION_GROUPS: Final = {
         "--retries --final-exit-code --max-failed --checkpoint --at-most-once --lost-after "
         "--time-limit --kill-signal --kill-grace"
     ),
-    "Scheduling": "--after --priority --role --shared --constraint --strategy --max-per-agent",
+    "Scheduling": (
+        "--after --begin --priority --role --shared --constraint --strategy --max-per-agent"
+    ),
     "Containers and volumes": "--image --arg --volume",
     "Network and health checks": "--ports --publish --network --health --health-grace",
-    "Services": "--service --scale-min --scale-max --scale-cpu",
+    "Services": "--service --every-agent --scale-min --scale-max --scale-cpu",
     "Rolling updates": (
         "--update-max-parallel --update-min-healthy-time --update-surge --update-max-unavailable "
         "--update-progress-deadline"
     ),
     "Cron jobs": "--cron --cron-time-zone --cron-overlap --cron-max-delay",
+    "Notifications": "--notify --notify-on",
     "Connection": "--cluster --master --dir --timeout",
 }
 """The sections of `--help`."""

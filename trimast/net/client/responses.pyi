@@ -252,6 +252,7 @@ class ClusterSummary(TypedDict):
     short_services: list[ShortService]
     stale_templates: list[StaleTemplate]
     unsent_order: str
+    notification_errors: NotRequired[dict[str, str]]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -644,7 +645,7 @@ class JobRow(TypedDict):
     command: str
     error: str
 
-# trimast.master.api.jobs.routes.JobStates
+# trimast.master.api.jobs.bodies.JobStates
 class JobStates(TypedDict):
     jobs: list[JobRow | None]
 
@@ -885,7 +886,7 @@ class OutputLocation(TypedDict):
     is_empty: NotRequired[bool]
     ran_on: NotRequired[str]
 
-# trimast.master.api.jobs.routes.OutputLocations
+# trimast.master.api.jobs.bodies.OutputLocations
 class OutputLocations(TypedDict):
     job: JobRow
     locations: list[OutputLocation]
@@ -1114,6 +1115,7 @@ class Submission(TypedDict):
     is_changed: bool
     warnings: list[str]
     notes: list[str]
+    key: NotRequired[str]
 
 # trimast.master.views.access.suspect_work.SuspectWork
 class SuspectWork(TypedDict):
