@@ -58,6 +58,8 @@ class ActionRoutes:
         """
         job = find_job(call, name)
         row = job_row(call.registry, job)
+        if job.info.policy.is_on_every_agent:
+            count = None  # The agents decide it.
         actions = list(_list_service_changes(row, count, version))
         if row.is_cron:
             actions += _list_cron_actions(job)
@@ -132,6 +134,7 @@ def _list_cron_actions(job: JobRecord) -> Iterator[Action]:
     if job.held:
         yield Action("release", "Release", _SCHEDULE_RESUMES)
     else:
+        yield Action("trigger", "Run now", "A run starts now. The schedule stays as it is.")
         effect = "Its runs are skipped until it is released. A run that has started continues."
         yield Action("hold", "Hold", effect)
     effect = "Its schedule ends. A run that has started continues, unless you cancel it too."
