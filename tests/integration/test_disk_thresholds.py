@@ -133,7 +133,7 @@ def test_twelve_slow_writers_do_not_fill_a_disk() -> None:
 
         def has_stopped_several() -> bool:
             assert scene.read_free() > 0
-            return scene.show(GREEDY, name)["job"]["failed"] >= 3
+            return int(scene.show(GREEDY, name)["job"]["failed"]) >= 3
 
         assert eventually(has_stopped_several, within_s=200)
         assert "had grown most" in scene.cluster.run("job", "attempts", name, user=GREEDY)

@@ -179,7 +179,7 @@ def test_an_agent_that_is_gone_is_removed_on_its_page(start_cluster: StartCluste
     with a_page(cluster.masters[0].http) as page:
         page.goto(f"http://{cluster.masters[0].http}/#/agent/{agent.agent_id}")
         press(page, "Remove")
-        page.get_by_text("is registered; see: trimast agents").wait_for()
+        page.get_by_text("No agents have registered yet").wait_for()
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """The plain ways to do what Trimast does, without a scheduler, replication or checks."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -39,7 +40,8 @@ def time_pipe(station: Station, source: Path) -> float:
             contexts[0].wrap_socket(socket.create_connection(address), server_hostname=name) as tls,
         ):
             tls.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while chunk := tar.stdout.read1(MIB):
+            assert tar.stdout is not None
+            while chunk := os.read(tar.stdout.fileno(), MIB):
                 tls.sendall(chunk)
             tls.unwrap()
 
@@ -50,6 +52,7 @@ def time_pipe(station: Station, source: Path) -> float:
             subprocess.Popen(["tar", "-x"], cwd=target, stdin=subprocess.PIPE) as tar,
             contexts[1].wrap_socket(listener.accept()[0], server_side=True) as tls,
         ):
+            assert tar.stdin is not None
             while chunk := tls.recv(MIB):
                 tar.stdin.write(chunk)
             tls.unwrap()

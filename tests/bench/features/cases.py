@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator
 from functools import partial
 from itertools import count
 from typing import Final, NamedTuple
@@ -17,7 +17,7 @@ from trimast.model.units import MIB
 from trimast.process.uv import find_uv
 
 CLI, PYTHON, HTTP = Interface
-_Rounds = Iterator[tuple[float, float]]
+_Rounds = Generator[tuple[float, float]]
 _Produce = Callable[[Station, int], Results]
 _PACKAGES: Final = {1: ["six"], 2: ["numpy", "pandas"]}
 _POOL: Final = (

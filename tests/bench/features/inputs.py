@@ -4,7 +4,7 @@ import os
 from functools import cache
 from pathlib import Path
 from random import Random
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from tests.bench.features.station import Interface, Station
 from trimast.model.units import MIB
@@ -69,7 +69,7 @@ def run_jobs(station: Station, count: int) -> None:
     station.python(f"from trimast.jobs import wait_all; wait_all(submit_all({jobs}))")
 
 
-def _run(station: Station, script: str, **fields: float) -> Results:
+def _run(station: Station, script: str, **fields: Any) -> Results:
     name, _ = station.submit(Interface.HTTP, command=["sh", "-c", script], **fields)
     directory = station.new_directory()
     station.cli("job", "fetch", name, directory)

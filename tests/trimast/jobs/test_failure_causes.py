@@ -71,6 +71,6 @@ def test_the_code_of_a_failed_start_decides_whatever_its_message_says(code: Star
         (127, "sh: 1: solver: not found", "upload it with --file"),
     ],
 )
-def test_a_library_that_cannot_be_loaded_is_named(exit_code, line, expected) -> None:
+def test_a_library_that_cannot_be_loaded_is_named(exit_code, line, expected):
     row = {"reason": "exited", "exit_code": exit_code, "start_error": None, "last_error_line": line}
     assert expected in find_remedy(row)

@@ -6,6 +6,7 @@ import subprocess
 from contextlib import closing
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -179,12 +180,11 @@ def test_a_pack_keeps_names_and_fractions_of_times(root: Path, mtime_s: float) -
 
 def test_a_submission_walks_its_project_once(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write("main.py")
-    listed = []
-    scandir = os.scandir
-    monkeypatch.setattr(os, "scandir", lambda path: listed.append(path) or scandir(path))
+    scandir = Mock(wraps=os.scandir)
+    monkeypatch.setattr(os, "scandir", scandir)
     job = parse_job({"project": str(root), "command": ["true"]}, is_local=False)
     make_plan(job, choose_for_command(job))
-    assert listed.count(str(root)) == 1
+    assert scandir.call_args_list.count(call(str(root))) == 1
 
 
 def test_only_a_changed_file_is_read_again(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
