@@ -274,6 +274,7 @@ class RunningAgent:
         self._state.endpoint = join_host_port(
             local_host(self._servers.for_executors.host), self._servers.for_executors.port
         )
+        self._execution.containerizer.local_address = self._state.endpoint
         self._state.address = machine.address(self._config.http_host, self._config.hostname)
         for effect in self._first_effects:
             self._performer.perform(effect)

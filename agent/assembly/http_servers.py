@@ -8,7 +8,8 @@ from trimast.agent.assembly.context import Context
 from trimast.agent.assembly.execution import Execution
 from trimast.agent.assembly.storage import Storage
 from trimast.agent.sandbox.output_routes import Run, wait_for_recovery
-from trimast.agent.server.routes import add_routes
+from trimast.agent.server.node_routes import NodeRoutes
+from trimast.agent.server.routes import add_routes, may_exec
 from trimast.model.agent_link import ExpectedResult, ResultsDamaged
 from trimast.model.jobs.info import InstanceId
 from trimast.net.server.http_server import HttpServer, add_recent_log_route, new_application
@@ -53,6 +54,13 @@ class HttpServers:
             executors=execution.executors,
             submit=context.submit,
         )
+        # Executors and nodes do not speak TLS. They have tokens, and only they reach loopback.
+        local_app = app if identity is None else new_application()
+        executor_api.mount(local_app)
+        if may_exec(config):
+            exec_processes = execution.containerizer.exec_processes
+            nodes = NodeRoutes(context.state, context.access, storage.sandboxes, exec_processes)
+            nodes.mount(app, local_app)
         connections_max = http_connections_max()
         self.main = HttpServer(
             app,
@@ -63,12 +71,9 @@ class HttpServers:
         )
         self.for_executors = self.main
         if identity is not None:
-            # Executors do not speak TLS. They have tokens, and only they can reach loopback.
-            app = new_application()
             self.for_executors = HttpServer(
-                app, host="127.0.0.1", port=0, connections_max=connections_max
+                local_app, host="127.0.0.1", port=0, connections_max=connections_max
             )
-        executor_api.mount(app)
 
 
 def _report_damage(context: Context, runs: list[Run]) -> None:

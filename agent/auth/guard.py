@@ -33,6 +33,8 @@ from trimast.net.server.http_server import JSON_LINES, json_error
 from trimast.output.protocol import PEER_PREFIX
 
 EXECUTOR_PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")
+NODE_CALL_PATH: Final = "/nodes/call"
+NODE_RUN_PATH: Final = "/nodes/run"
 if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
     from trimast.auth.identification import Identifier
     from trimast.auth.own_identity import OwnIdentity
@@ -74,9 +76,11 @@ class AgentAccess:
         self._access_log.mount(app)
         add_audit_routes(app, self._access_log.file)
         if self.identity is None:
-            # Executors run as other users, and authenticate with tokens.
+            # Executors and the nodes of a job run as other users, and authenticate with tokens.
             restrict_to_local_users(
-                app, LocalUsers(self._allow_users, registry), open_paths=EXECUTOR_PATHS
+                app,
+                LocalUsers(self._allow_users, registry),
+                open_paths=(*EXECUTOR_PATHS, NODE_CALL_PATH),
             )
             return
         from trimast.auth.identification import Identifier
@@ -135,6 +139,11 @@ AGENT_ROUTES: Final = Routes(
         ("/(health|ready|version)(/.*)?", "", None),
         # `PeerRoute` checks the caller.
         (f"{PEER_PREFIX}/jobs/[^/]+/(files|checkpoint)", "GET HEAD", None),
+        (
+            f"{NODE_CALL_PATH}|{NODE_RUN_PATH}",
+            "POST",
+            None,
+        ),  # `NodeRoutes` checks the key of the attempt.
         (f"{AGENT_BACKUP_PATH}/[^/]+", "PUT", Verb.ADMIN),  # Its handler admits only masters.
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),

@@ -112,8 +112,13 @@ def isolation_settings(
         gpus=machine_gpus(),
         share_gpu_devices=config.share_gpu_devices,
         job_memory_limit_mib=config.job_memory_limit_mib,
-        can_unshare="SYS_ADMIN" in _read_capabilities(_OWN_STATUS),
+        can_unshare=can_unshare(),
     )
+
+
+def can_unshare() -> bool:
+    """Return whether this process may create namespaces."""
+    return "SYS_ADMIN" in _read_capabilities(_OWN_STATUS)
 
 
 def _digest(text: str) -> str:

@@ -150,6 +150,8 @@ class LauncherContainerizer:
         )
         self._bridges = Bridges(directory, isolation.bridge_subnet, on_event)
         self.terminals = Terminals(directory)
+        self.local_address = ""
+        """Where tasks reach this agent without TLS. It is set once the server listens."""
         self._secrets = TaskSecrets(directory)
         preparer = LaunchPreparer(
             sandboxes=sandboxes,
@@ -163,6 +165,7 @@ class LauncherContainerizer:
             can_close_devices=lambda: self.link.can_close_devices,
             can_mount=lambda: self.link.can_mount,
             can_mount_sandbox=lambda: self.link.can_mount_sandbox,
+            local_address=lambda: self.local_address,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )

@@ -35,6 +35,7 @@ from trimast.agent.runtime.command_line import (
 from trimast.agent.runtime.context import apply_context
 from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
+from trimast.agent.runtime.nodes import describe_node, wrap_command
 from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
 from trimast.agent.runtime.podman.mounts import ContainerVolumes
 from trimast.agent.runtime.podman.records import ContainerRecord
@@ -47,6 +48,7 @@ from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
+from trimast.model.jobs.gangs import split_peer
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.sandbox_paths import CWD_VARIABLE, PIPES_VARIABLE, names_own_streams
 from trimast.model.resource_kind import volumes_in
@@ -110,6 +112,7 @@ class LaunchPreparer:
         can_close_devices: Returns whether the launcher can deny a task access to devices.
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
         can_mount_sandbox: Returns whether the launcher can mount a sandbox at a fixed path.
+        local_address: Returns the `HOST:PORT` at which tasks reach this agent without TLS.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -128,7 +131,9 @@ class LaunchPreparer:
         admit: Admit = lambda _order: None,
         can_mount: Callable[[], bool] = lambda: False,
         can_mount_sandbox: Callable[[], bool] = lambda: False,
+        local_address: Callable[[], str] = lambda: "",
     ) -> None:
+        self._local_address = local_address
         self._can_mount = can_mount
         self._can_mount_sandbox = can_mount_sandbox
         self._admit = admit
@@ -223,8 +228,12 @@ class LaunchPreparer:
             cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
             record_outputs(sandbox, order.results.outputs, cwd)
         # Libraries store absolute paths in a checkpoint, also those that were given as relative.
-        needs_fixed_path = order.checkpoint is not None and not has_image(order.task)
+        # MPI starts the processes of all nodes in the directory of the first node.
+        is_node = bool(order.options.node_agents)
+        needs_fixed_path = is_node or (order.checkpoint is not None and not has_image(order.task))
         mounts_sandbox = needs_fixed_path and self._can_mount_sandbox()
+        if is_node and not mounts_sandbox:
+            raise CannotStart(f"several nodes need an agent that can mount {FIXED_SANDBOX}")
         mount_point = FIXED_SANDBOX if mounts_sandbox else ""
         variables, umask = apply_context(environment(order, sandbox, user, mount_point))
         if home := _find_home(order, user):
@@ -240,12 +249,16 @@ class LaunchPreparer:
             del variables[CACHE_VARIABLE]
         if order.options.peers:
             hostfile = _create_file(f"{sandbox}/hostfile", user)
-            Path(hostfile).write_text(_hostfile(order.options.peers), encoding="utf-8")
+            hosts = (f"{split_peer(peer)[0]}\n" for peer in order.options.peers)
+            Path(hostfile).write_text("".join(hosts), encoding="utf-8")
         shared: Path | None = None
         if order.group is not None:
             shared = self._share(order, order.group, sandbox, user)
         order = self._link_volumes(order, sandbox, user)
         program, arguments = program_and_arguments(order.task.command)
+        if is_node:
+            variables |= describe_node(order, self._local_address())
+            program, arguments = wrap_command(program, arguments)
         paths = (order.options.output, order.options.error, order.options.workdir or "")
         strings = (program, *arguments, *variables, *variables.values(), *paths)
         if len(os.fsencode("".join(strings))) > _START_BYTES_MAX:
@@ -457,21 +470,6 @@ def _wants_cache(order: StartProcess) -> bool:
     if order.results is not None and any(map(is_in_cache, order.results.outputs)):
         return False
     return "HOME" not in variables and CACHE_VARIABLE not in variables
-
-
-def _hostfile(peers: tuple[str, ...]) -> str:
-    """Return the hosts of all instances of a job, one per line, as `mpirun` reads them.
-
-    Args:
-        peers: See docs/reference/jobs.md. An IPv6 address is in brackets if a port follows.
-    """
-    hosts: list[str] = []
-    for peer in peers:
-        host, bracket, _ = peer.removeprefix("[").partition("]")
-        if not bracket and peer.count(":") == 1:
-            host = peer.partition(":")[0]
-        hosts.append(host)
-    return "".join(f"{host}\n" for host in hosts)
 
 
 def _grant_access(shared: Path, user: User) -> None:

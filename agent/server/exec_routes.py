@@ -175,7 +175,7 @@ class ExecHandler:
         self._count("ran")
         log.info("command_run", **task.key._asdict(), program=command[0], pid=process.pid)
         try:
-            return await _stream_process(
+            return await stream_process(
                 request, process, lambda: self._exec_processes.signal(process)
             )
         finally:
@@ -209,9 +209,10 @@ def describe_command(task: Task, command: Sequence[str]) -> str:
     return f"run in task {task.key.task_id} of {task.key.framework_id}: {shlex.join(command)}"
 
 
-async def _stream_process(
+async def stream_process(
     request: web.Request, process: ExecProcess, kill: Callable[[], None]
 ) -> web.StreamResponse:
+    """Connect a command to a request until it exits, and kill it if the client disconnects."""
     response = web.StreamResponse(headers={"Content-Type": JSON_LINES})
     tasks: list[asyncio.Task[Any]] = []
     pipes = process.pipes
@@ -223,7 +224,7 @@ async def _stream_process(
             asyncio.create_task(_pump(pipes.stderr, "stderr", response)),
         ]
         feeding = asyncio.create_task(_feed(request, pipes.stdin))
-        disconnected = asyncio.create_task(_wait_for_disconnect(request))
+        disconnected = asyncio.create_task(wait_for_disconnect(request))
         tasks = [*outputs, feeding, disconnected]
         waited: list[asyncio.Future[Any]] = [process.ended, disconnected]
         await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
@@ -269,7 +270,7 @@ async def _feed(request: web.Request, target: asyncio.StreamWriter) -> None:
     target.close()
 
 
-async def _wait_for_disconnect(request: web.Request) -> None:
+async def wait_for_disconnect(request: web.Request) -> None:
     while is_client_connected(request):  # noqa: ASYNC110
         await asyncio.sleep(DISCONNECT_POLL_S)
 

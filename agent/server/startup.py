@@ -18,10 +18,12 @@ from trimast.agent.core.state import AgentRules, AgentState, Stamps
 from trimast.agent.core.users import TaskUsers
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.runtime.bridge import validate_bridge_support
+from trimast.agent.runtime.isolation import can_unshare
 from trimast.agent.sandbox.volumes import list_job_volumes
 from trimast.agent.server import machine
 from trimast.agent.server.incarnation import begin_incarnation
 from trimast.agent.server.journal import read_journal
+from trimast.agent.server.routes import may_exec
 from trimast.agent.server.work_dir import VOLUMES, WorkDir
 from trimast.model.addresses import host_in, is_loopback
 from trimast.model.agent import AgentInfo
@@ -105,6 +107,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         gpus=gpus,
         has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not validate_bridge_support(),
+        can_be_node=may_exec(config) and os.geteuid() == 0 and can_unshare(),
         volume_roots=tuple(map(os.path.normpath, config.volume_host_roots)),
         moved_from=config.moved_from,
         job_volumes=list_job_volumes(config.work_dir / VOLUMES),

@@ -1,6 +1,7 @@
 """Encrypts the values of secrets for the registry, and decrypts them on their way to an agent."""
 
 import fcntl
+import hmac
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 
 from trimast.auth.identity_directory import TlsFilesRefused, write_private
 from trimast.model.agent_link import Order, RunTask, TaskSecret
+from trimast.model.jobs.gangs import NODE_KEY
 
 if TYPE_CHECKING:  # A master without TLS imports `cryptography` only when a secret is used.
     from trimast.auth.authority import Seal
@@ -67,12 +69,19 @@ class SecretCipher:
         if secret.error:
             return secret
         try:
+            if secret.name == NODE_KEY:
+                return replace(secret, value=self._derive_node_key(secret.value))
             return replace(secret, value=self.decrypt(secret.value))
         except NoSecretsKey as error:
             reason = str(error)
         except TlsFilesRefused:
             reason = "it was encrypted with another key; give all masters that key, or set it again"
         return replace(secret, value=b"", error=f"{secret.name} cannot be decrypted: {reason}")
+
+    def _derive_node_key(self, attempt: bytes) -> bytes:
+        """Return the key of an attempt, on which all masters agree. Raises NoSecretsKey."""
+        key = self._seal(create=self._may_create).key
+        return hmac.new(key, b"trimast node key " + attempt, "sha256").hexdigest().encode()
 
     def _seal(self, *, create: bool) -> Seal:
         if seal := self._find_seal():

@@ -1,6 +1,6 @@
 """Builds the order that tells an agent to run a task."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -30,6 +30,7 @@ from trimast.model.jobs.context import (
     DEFAULT_LOCALE,
     encode_context,
 )
+from trimast.model.jobs.gangs import NODE_KEY
 from trimast.model.jobs.info import (
     JOBS,
     JobInfo,
@@ -87,6 +88,29 @@ def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, .
     return state.jobs.peers[1]
 
 
+def _list_node_agents(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, ...]:
+    """Return `ProcessOptions.node_agents`, which is cached like the peers."""
+    if state.jobs.node_agents[0] != task.fence:
+        registry = state.registry
+        agents = []
+        for member in _list_members(registry, job, task.instance_id.attempt):
+            if member is None:
+                agents.append("")
+                continue
+            key = registry.access.key_of_agent(member.agent_id) or ""
+            agents.append(f"{key}@{registry.agents[member.agent_id].info.http_address}")
+        state.jobs.node_agents = task.fence, tuple(agents)
+    return state.jobs.node_agents[1]
+
+
+def _list_members(
+    registry: RegistryState, job: JobRecord, attempt: int
+) -> Iterator[TaskRecord | None]:
+    """Yield the task of each instance of a gang, or None if that has already finished."""
+    for number in range(job.info.count):
+        yield registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, attempt)))
+
+
 def _host_of(state: LeaderState, agent: AgentRecord) -> str:
     """Return the agent's IP address if known, since other machines may not resolve its name."""
     if address := address_in(agent.info.hostname):
@@ -115,17 +139,24 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
     task_info = _with_defaults(state.registry, job, version, task_info)
     options = options_of(version, number, task_info, peers)
     options = pin_local_image(state.registry, job, task, options)
+    secrets = _select_secrets(state.registry, job, version, task.info)
+    if version.policy.has_nodes:
+        options = replace(options, node_agents=_list_node_agents(state, job, task))
+        # The server derives the key from this value, which is the same for every leader.
+        attempt = f"{task.fence} {instance_id.job} {instance_id.attempt}"
+        secrets += (TaskSecret(NODE_KEY, "", NODE_KEY, attempt.encode()),)
     return RunTask(
         JOBS,
         limit_grace(state, task_info),
         task.fence,
         user="",
+        ends_with_agent=version.policy.has_nodes,  # The connections between nodes end with it.
         role=job.info.policy.role,
         owner=job.owner,
         predecessor=task.behind,
         results=_plan_results(job, version, number, instance_id.attempt),
         inputs=_locate_inputs(state, link_id, job, task),
-        secrets=_select_secrets(state.registry, job, version, task.info),
+        secrets=secrets,
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
@@ -260,8 +291,7 @@ def peers_of(
         attempt: The attempt number, which all instances of a gang share.
     """
     found: list[str] = []
-    for number in range(job.info.count):
-        task = registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, attempt)))
+    for task in _list_members(registry, job, attempt):
         if task is None:
             found.append("")
             continue

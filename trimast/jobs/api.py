@@ -116,7 +116,7 @@ class JobApi:
             plan = settle_needs(plan, may_ask=may_ask)
         plan = upload_plan(self.api, plan)
         summary = plan.summarize()
-        body = add_context(plan.job).to_body()
+        body = add_context(_add_node_commands(plan.job)).to_body()
         if body.get("provenance") is None:  # An engine has collected its own.
             runs_in_place = job.inherits_environment and not job.cwd
             provenance = run_once(
@@ -427,3 +427,12 @@ def fit_body(job: dict[str, Any]) -> dict[str, Any]:
         return pack_job(job)
     except ValueError as error:
         raise BadDescription(str(error)) from None
+
+
+def _add_node_commands(job: JobRequest) -> JobRequest:
+    """Give a job with `nodes` the commands with which it starts its tasks."""
+    if not job.verbatim.get("nodes"):
+        return job
+    from trimast.slurm.batch import add_slurm_commands  # Few jobs need it.
+
+    return add_slurm_commands(job)

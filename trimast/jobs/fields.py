@@ -278,6 +278,11 @@ class _CommonFields(TypedDict, total=False):
     clean: bool | None
     """Send only the variables of `env`, and run in the sandbox on a local cluster too. Default:
     `false`."""
+    nodes: int | None
+    """Number of machines, each with the resources of an instance. See `srun` and `mpiexec`. Range:
+    1 to 200."""
+    ntasks: int | None
+    """Number of processes that these two start. Range: 1 to 1000000. Default: one per node."""
 
 
 class JobFields(_CommonFields, total=False):

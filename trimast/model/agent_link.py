@@ -92,7 +92,7 @@ class RunTask(Value):
 
     Attributes:
         user: The framework's Unix user, for commands that do not name one.
-        ends_with_agent: The framework does not checkpoint, so an agent restart kills the task.
+        ends_with_agent: An agent restart kills the task, as without a framework's checkpoint.
         framework: Set for tasks with an executor, which receives it when it subscribes.
         group_size: The number of tasks in the task group; 0 for a single task.
         role: The role that the resources were offered to; "" if unknown.
@@ -348,6 +348,7 @@ class Hello(Value):
         shares_account: Whether it takes only the work of administrators and of `served_users`.
         copies_results: Whether it knows `CopyResults`, and the other holders of an input.
         holds_leases: Whether it obeys `RunTask.needs_lease`, and copies running checkpoints.
+        can_be_node: Whether it can be one of the machines of a job with `nodes`.
     """
 
     link_id: LinkId
@@ -371,6 +372,7 @@ class Hello(Value):
     served_users: tuple[str, ...] = ()
     copies_results: bool = False
     holds_leases: bool = False
+    can_be_node: bool = False
 
 
 class StopAnnounced(Value):

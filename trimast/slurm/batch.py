@@ -6,6 +6,7 @@ import re
 import signal
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -21,19 +22,18 @@ from trimast.model.jobs.choices import (
     SLURM_SCRIPT,
     SLURM_SIGNAL,
 )
+from trimast.model.jobs.gangs import distribute_tasks
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
 from trimast.slurm.options import OPTIONS, Treatment
-from trimast.slurm.request import Layout, Request
+from trimast.slurm.request import Layout, ListAgents, Request
 from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directives, read_variables
 
 if TYPE_CHECKING:
     from trimast.model.jobs.grid import Grid
 
 _SIGNAL_LEAD_S: Final = 60
-_STEP: Final = re.compile(r"^[ \t]*(?:time |exec )?srun( (?:\\\n|[^\n#;|&])*)", re.MULTILINE)
-"""Matches a line that begins with `srun`, and its arguments."""
 _REQUEUE_EXIT_CODE: Final = 199
 """Neither a shell nor a signal causes this code."""
 _ECHOED_OPTIONS: Final = {
@@ -82,6 +82,7 @@ class BatchJob:
     Args:
         terms: The options of Slurm on the command line.
         explicit: The fields that the other options set, with a `name` only if the user chose one.
+        list_agents: See `Request`.
 
     Attributes:
         fields: The job before `wrap`.
@@ -89,19 +90,26 @@ class BatchJob:
     """
 
     def __init__(
-        self, script: Script, terms: Iterable[Term], explicit: Mapping[str, Any], *, is_local: bool
+        self,
+        script: Script,
+        terms: Iterable[Term],
+        explicit: Mapping[str, Any],
+        *,
+        is_local: bool,
+        list_agents: ListAgents = list,
     ) -> None:
         self._script = script
         self._is_local = is_local
         self.warnings: list[str] = []
         directives = read_directives(script.text, script.path, self.warnings)
         variables = read_variables(os.environ, self.warnings)
-        self._request = Request([*directives, *variables, *terms], explicit, Layout.SCRIPT)
+        self._request = Request(
+            [*directives, *variables, *terms], explicit, Layout.SCRIPT, list_agents
+        )
         self.warnings += self._request.warnings
         self.fields = dict(self._request.fields)
         self.waits = self._request.find("wait") is not None
         self._check_script()
-        self._check_steps()
         job_name = explicit.get("name") or self._request.parse("job-name", str)
         if not job_name and self._request.find("wrap"):
             job_name = "wrap"
@@ -138,7 +146,7 @@ class BatchJob:
             literal[SLURM_SCRIPT] = self._script.text
             literal[SCRIPT_POSITION] = str(script_position)
         variables = {name: job.escape(value) for name, value in literal.items()}
-        variables |= self._describe_resources()
+        variables |= describe_resources(self._request)
         variables |= describe_array(self.fields)
         variables |= self._describe_streams()
         variables |= self._request.parse("signal", self._schedule_signal) or {}
@@ -172,24 +180,6 @@ class BatchJob:
             if line.startswith(("#PBS", "#BSUB")):
                 raise Untranslatable(
                     f"{path}:{number}: {line}: write it as an #SBATCH line, or pass --ignore-pbs"
-                )
-
-    def _check_steps(self) -> None:
-        """Refuse the MPI steps that can be recognized. `runtime.sh` refuses the others."""
-        text = self._script.text
-        for step in _STEP.finditer(text):
-            options = step[1].replace("\\\n", " ")
-            mpi = re.search(r"\s--mpi[= ](\w+)", options)
-            if mpi is None or mpi[1] in ("none", "list"):
-                continue
-            tasks = self._request.tasks_per_node
-            if count := re.search(r"\s(?:-n ?|--ntasks[= ])([0-9]{1,9})\b", options):
-                tasks = int(count[1])
-            if tasks > 1:
-                number = text.count("\n", 0, step.start()) + 1
-                raise Untranslatable(
-                    f"{self._script.path}:{number}: srun --mpi={mpi[1]}: cannot start MPI"
-                    f" programs; use mpiexec -n {tasks}"
                 )
 
     def _round_time_limit(self) -> None:
@@ -247,39 +237,6 @@ class BatchJob:
                 variables[variable] = term.value
         return variables
 
-    def _describe_resources(self) -> dict[str, str]:
-        request = self._request
-        tasks = request.tasks_per_node
-        cpus = max(tasks, int(self.fields["cpus"]))
-        gpus = math.ceil(self.fields.get("gpus", 0))
-        cpus_per_task = cpus // tasks
-        amounts = {
-            "SLURM_CPUS_ON_NODE": cpus,
-            "SLURM_JOB_CPUS_PER_NODE": cpus,
-            "SLURM_CPUS_PER_TASK": cpus_per_task,
-            "SLURM_TASKS_PER_NODE": tasks,
-            "SLURM_GPUS": gpus,
-            "SLURM_GPUS_ON_NODE": gpus,
-            "SLURM_GPUS_PER_NODE": gpus,
-            # The agent then omits the variables that would override a value that the script sets.
-            OPENMP_VARIABLE: cpus_per_task,
-        }
-        # Lightning starts no processes of its own if it finds SLURM_NTASKS.
-        if request.has_task_count:
-            amounts |= dict.fromkeys(
-                ("SLURM_NTASKS", "SLURM_NPROCS", "SLURM_NTASKS_PER_NODE"), tasks
-            )
-        if request.find("gpus-per-task"):
-            amounts["SLURM_GPUS_PER_TASK"] = gpus // tasks
-        if "memory" in self.fields:
-            memory_mib = int(parse_size_mib(str(self.fields["memory"])))
-            amounts["SLURM_MEM_PER_NODE"] = memory_mib
-            if request.find("mem-per-cpu"):
-                amounts["SLURM_MEM_PER_CPU"] = memory_mib // cpus
-            if gpus and request.find("mem-per-gpu"):
-                amounts["SLURM_MEM_PER_GPU"] = memory_mib // gpus
-        return {name: str(amount) for name, amount in amounts.items() if amount}
-
     def _describe_streams(self) -> dict[str, str]:
         mode = self._request.parse("open-mode", _parse_open_mode)
         settings = {"OPEN_MODE": mode, "INPUT": self._request.parse("input", str)}
@@ -323,6 +280,61 @@ class BatchJob:
         }
 
 
+def add_slurm_commands(job: JobRequest) -> JobRequest:
+    """Return a job with `nodes` whose command has `srun` and the variables of Slurm."""
+    if tuple(job.words[: len(BATCH_ENTRY)]) == BATCH_ENTRY or not job.words:
+        return job
+    sizes = {name: job.verbatim.get(name) for name in ("nodes", "ntasks", "cpus", "gpus")}
+    variables = {
+        "TRIMAST_SLURM_RUNTIME": job.escape(_load_runtime()),
+        "SLURM_SUBMIT_DIR": ".",
+        **describe_resources(Request([], sizes, Layout.NODES)),
+        SLURM_IDS: "",
+    }
+    command = ["/bin/sh", "-c", job.command] if isinstance(job.command, str) else job.words
+    return job._replace(env={**variables, **job.env}, command=[*BATCH_ENTRY, *command])
+
+
+def describe_resources(request: Request) -> dict[str, str]:
+    """Return Slurm's variables for the nodes, tasks and resources of a job."""
+    fields = request.fields
+    tasks = request.tasks_per_node
+    cpus = max(tasks, int(fields["cpus"]))
+    gpus = math.ceil(fields.get("gpus", 0))
+    cpus_per_task = cpus // tasks
+    amounts = {
+        "SLURM_CPUS_ON_NODE": cpus,
+        "SLURM_JOB_CPUS_PER_NODE": _format_counts([cpus] * request.nodes),
+        "SLURM_CPUS_PER_TASK": cpus_per_task,
+        "SLURM_TASKS_PER_NODE": _format_counts(distribute_tasks(request.tasks, request.nodes)),
+        "SLURM_GPUS": gpus * request.nodes,
+        "SLURM_GPUS_ON_NODE": gpus,
+        "SLURM_GPUS_PER_NODE": gpus,
+        # The agent then omits the variables that would override a value that the script sets.
+        OPENMP_VARIABLE: cpus_per_task,
+    }
+    # Lightning starts no processes of its own if it finds SLURM_NTASKS.
+    if request.has_task_count:
+        amounts |= dict.fromkeys(("SLURM_NTASKS", "SLURM_NPROCS"), request.tasks)
+        amounts["SLURM_NTASKS_PER_NODE"] = tasks
+    if request.find("gpus-per-task"):
+        amounts["SLURM_GPUS_PER_TASK"] = gpus // tasks
+    if "memory" in fields:
+        memory_mib = int(parse_size_mib(str(fields["memory"])))
+        amounts["SLURM_MEM_PER_NODE"] = memory_mib
+        if request.find("mem-per-cpu"):
+            amounts["SLURM_MEM_PER_CPU"] = memory_mib // cpus
+        if gpus and request.find("mem-per-gpu"):
+            amounts["SLURM_MEM_PER_GPU"] = memory_mib // gpus
+    return {name: str(amount) for name, amount in amounts.items() if amount}
+
+
+def _format_counts(counts: Iterable[int]) -> str:
+    """Return a number for each node as Slurm writes them, such as `3,2(x4)`."""
+    runs = ((count, len(list(run))) for count, run in groupby(counts))
+    return ",".join(f"{count}(x{length})" if length > 1 else str(count) for count, length in runs)
+
+
 def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:
     """Return Slurm's variables for a job array. Raises ValueError if `array` is invalid."""
     job = parse_job(fields)
@@ -361,13 +373,14 @@ def _parse_open_mode(text: str) -> str:
 
 
 def _load_runtime() -> str:
-    """Return `runtime.sh` with the harmless options, and without comments: each task carries it."""
+    """Return the shell program without its comments, since each task carries it."""
     harmless = (
         option.name + option.argument
         for option in OPTIONS.values()
         if option.treatment in (Treatment.HARMLESS, Treatment.IMPLIED)
     )
-    source = Path(__file__).with_name("runtime.sh").read_text(encoding="utf-8")
+    paths = map(Path(__file__).with_name, ("srun.sh", "runtime.sh"))
+    source = "".join(path.read_text(encoding="utf-8") for path in paths)
     lines = (line.strip() for line in source.splitlines())
     code = (line for line in lines if line and not line.startswith("#"))
     return "\n".join([f"_harmless_options={','.join(harmless)}", *code])

@@ -65,9 +65,14 @@ _TABLE: Final = {
         _Row("tmp:", "the resource `disk`"),
         _Row(
             "n,ntasks: ntasks-per-node: tasks-per-node: ntasks-per-gpu:",
-            "the number of tasks, which multiplies the resources of one task",
+            "`ntasks`, which multiplies the resources of one task",
         ),
-        _Row("N,nodes:", "must allow one node, except in submitit and Hydra, which start a gang"),
+        _Row(
+            "N,nodes:",
+            "`nodes`, the smallest of a range; submitit and Hydra start a gang",
+            "nodes",
+            "--nodes",
+        ),
         _Row("t,time:", "`time_limit`; a plain number means minutes", "time_limit"),
         _Row(
             "d,dependency:",

@@ -23,10 +23,24 @@ class Layout(Enum):
     """There is only one task."""
     NODE = auto()
     """One instance has the resources of all tasks, and its program starts them."""
+    NODES = auto()
+    """Each node is an instance. The command runs on the first, and starts the tasks."""
     SCRIPT = auto()
-    """Like NODE, and the caller handles the options that only scripts have."""
+    """Like NODES, and the caller handles the options that only scripts have."""
     GANG = auto()
     """Each task is an instance."""
+
+
+_WITH_NODES: Final = (Layout.NODES, Layout.SCRIPT)
+ListAgents = Callable[[], Sequence[tuple[float, float]]]
+
+
+def choose_layout(terms: Iterable[Term], explicit: Mapping[str, Any]) -> Layout:
+    """Return the layout for a command that is not a Slurm script."""
+    counts = (term.value for term in terms if term.option.name in ("nodes", *_TASK_OPTIONS))
+    if explicit.get("nodes") or any(count != "1" for count in counts):
+        return Layout.NODES
+    return Layout.SINGLE
 
 
 class Request:
@@ -34,13 +48,20 @@ class Request:
 
     Args:
         explicit: Job fields that the user has set. They override the terms for the same purpose.
+        list_agents: Returns the CPUs and GPUs of each agent, for tasks without a number of nodes.
 
     Attributes:
         fields: The translated fields together with the explicit ones.
         warnings: A line for each term that has no effect.
     """
 
-    def __init__(self, terms: Iterable[Term], explicit: Mapping[str, Any], layout: Layout) -> None:
+    def __init__(
+        self,
+        terms: Iterable[Term],
+        explicit: Mapping[str, Any],
+        layout: Layout,
+        list_agents: ListAgents = list,
+    ) -> None:
         self._explicit = {name: value for name, value in explicit.items() if value is not None}
         self._layout = layout
         self._terms = [term for term in terms if not self._is_overridden(term)]
@@ -48,9 +69,9 @@ class Request:
         self.fields: dict[str, Any] = {}
         self.warnings: list[str] = []
         self._check_treatments()
-        self.nodes = self.parse("nodes", _parse_nodes) or 1
+        self.nodes: int = self.parse("nodes", _parse_nodes) or self._explicit.get("nodes", 1)
         self.tasks_per_node = 1
-        self._count_tasks()
+        self.tasks = self._count_tasks(list_agents)
         self._check_layout()
         self._translate_resources()
         self._translate_policy()
@@ -70,7 +91,11 @@ class Request:
 
     @property
     def has_task_count(self) -> bool:
-        return self.find(*_TASK_OPTIONS) is not None
+        return self.find(*_TASK_OPTIONS) is not None or "ntasks" in self._explicit
+
+    @property
+    def _has_node_count(self) -> bool:
+        return self.find("nodes") is not None or "nodes" in self._explicit
 
     def _is_overridden(self, term: Term) -> bool:
         return term.option.field in self._explicit and term.precedence < Precedence.COMMAND_LINE
@@ -89,8 +114,9 @@ class Request:
         if errors:
             raise Untranslatable("\n".join(errors))
 
-    def _count_tasks(self) -> None:
-        total = self.parse("ntasks", parse_count)
+    def _count_tasks(self, list_agents: ListAgents) -> int:
+        """Return the number of all tasks, and complete `nodes` and `tasks_per_node`."""
+        total: int | None = self.parse("ntasks", parse_count) or self._explicit.get("ntasks")
         per_node = None
         if term := self.find("ntasks-per-node", "tasks-per-node"):
             per_node = self.parse(term.option.name, parse_count)
@@ -98,26 +124,44 @@ class Request:
             per_gpu = self.parse("ntasks-per-gpu", parse_count) or 0
             gpus, _ = self._count_gpus()
             self.tasks_per_node = math.ceil(per_gpu * gpus) or per_node or 1
-            return
+            return self.tasks_per_node * self.nodes
         if per_node:  # Beside a total, this is a maximum.
             self.nodes = max(self.nodes, math.ceil(total / per_node))
+        elif total > 1 and not self._has_node_count:
+            self.nodes = self._choose_nodes(total, list_agents())
+        if self._layout in _WITH_NODES:
+            self.nodes = min(self.nodes, total)  # As in Slurm, no node is left without a task.
         self.tasks_per_node = math.ceil(total / self.nodes)
         if self._layout is Layout.GANG and total % self.nodes:
             raise self._refuse(["ntasks"], f"must be a multiple of the {self.nodes} nodes")
+        return total
+
+    def _choose_nodes(self, tasks: int, agents: Sequence[tuple[float, float]]) -> int:
+        """Return the fewest nodes on which the agents can run the tasks, or 1 if they cannot."""
+        if "cpus" in self._explicit:
+            return 1
+        cpus = self.parse("cpus-per-task", _parse_cpus) or 1
+        gpus = self.parse("gpus-per-task", lambda text: _parse_gres(f"gpu:{text}")["gpu"][0])
+        capacities = [
+            min(agent_cpus // cpus, agent_gpus // gpus if gpus else tasks)
+            for agent_cpus, agent_gpus in agents
+        ]
+        for nodes, capacity in enumerate(sorted(capacities, reverse=True), 1):
+            if nodes * capacity >= tasks:
+                return nodes
+        return 1
 
     def _check_layout(self) -> None:
-        if self.nodes > 1 and self._layout is not Layout.GANG:
+        if self.nodes > 1 and self._layout in (Layout.SINGLE, Layout.NODE):
             raise self._refuse(
                 ["nodes", *_TASK_OPTIONS],
-                f"needs {self.nodes} nodes, but this job runs on one; request one node, or run a"
-                f" command on each with `trimast submit --count {self.nodes} --gang"
-                " --max-per-agent 1`",
+                f"needs {self.nodes} nodes, but this job runs on one; request one node, or use"
+                f" `trimast submit --nodes {self.nodes}`",
             )
         if self.tasks_per_node > 1 and self._layout is Layout.SINGLE:
             raise self._refuse(
                 _TASK_OPTIONS,
-                "only a Slurm script can start several tasks; use --count N for N instances, with"
-                " --gang for MPI",
+                "this job has one task; for several, use `trimast submit --ntasks N` with srun",
             )
 
     def _refuse(self, names: Sequence[str], reason: str) -> Untranslatable:
@@ -169,6 +213,8 @@ class Request:
         gpus, gpu_type = self._count_gpus()
         if per_gpu := self.parse("ntasks-per-gpu", parse_count):
             gpus = gpus or math.ceil(tasks / per_gpu)
+        if self._layout in _WITH_NODES:
+            gpus = math.ceil(gpus)
         if gpus % instances:
             raise self._refuse(
                 ["gpus", "gpus-per-node", "gres", "ntasks-per-gpu"],
@@ -196,13 +242,16 @@ class Request:
             resources=resources,
             constraints=constraints,
         )
-        if self.nodes * instances > 1:
+        if self._layout is Layout.NODES or (self._layout is Layout.SCRIPT and self.nodes > 1):
+            self._explicit.pop("nodes", None)
+            self._set(nodes=self.nodes, ntasks=self.has_task_count and self.tasks)
+        elif self.nodes * instances > 1:
             self._set(gang=True, max_per_agent=instances)
 
     def _translate_policy(self) -> None:
         requeue = self.find("requeue", "no-requeue")
         is_at_most_once = requeue is not None and requeue.option.name == "no-requeue"
-        if is_at_most_once and self.fields.get("gang"):
+        if is_at_most_once and (self.nodes > 1 or self.fields.get("gang")):
             raise self._refuse(["no-requeue"], "a gang that loses a machine always starts again")
         self._set(
             time_limit=self.parse("time", _parse_time),

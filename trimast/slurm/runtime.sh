@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs a job that was written for Slurm, and stands in for Slurm's commands within that job.
+# Runs a job that has `nodes` or was written for Slurm, and stands in for Slurm's commands within that job.
 #
 # batch.py puts this program into the job's environment, so agents need nothing but bash, coreutils and util-linux. It
 # also defines `_harmless_options`. The name under which the program is called selects its function; see the end.
@@ -9,18 +9,48 @@
 set +eu -o pipefail
 _state=$TRIMAST_SLURM_STATE
 _stop_signals=(TERM INT HUP QUIT USR1 USR2)
+# With several nodes, the agent provides these variables and `TRIMAST_RSH`; see agent/runtime/node.sh.
+IFS=, read -ra _hosts <<<"${TRIMAST_NODE_HOSTS:-$SLURM_NODELIST}"
+_own_node=0
+[[ -z $TRIMAST_NODE_HOSTS ]] || _own_node=$TRIMAST_TASK_NUMBER
 
 # Fails the whole job. Few scripts check exit codes, so they would continue and succeed without their work.
 _refuse() {
+    if ((_own_node)); then
+        _run_on 0 "${0##*/}" _refuse "$1" </dev/null
+        exit 1
+    fi
     echo "trimast: ${0##*/}: $1" | tee -a "$_state/refusal" >&2
     _send_signal KILL script
     exit 1
 }
 
-# Sends the signal $1 to the processes that `_become` has recorded under names that begin with $2.
+# Calls a function of this program on the node $1, under the name $2. The rest are the function and its arguments.
+_run_on() {
+    local _words=("$_state/bin/$2" --trimast-call "${@:3}")
+    "$TRIMAST_RSH" "$1" exec "${_words[@]@Q}"
+}
+
+# Calls a function on all nodes but this one at the same time, and fails if any of these calls does.
+_run_on_others() {
+    local _node _children=()
+    for _node in "${!_hosts[@]}"; do
+        ((_node != _own_node)) || continue
+        "$1" "$_node" "${@:2}" </dev/null &
+        _children+=($!)
+    done
+    _wait_for_all "${_children[@]}"
+}
+
+# Sends the signal $1 to the processes that `_become` has recorded on this node under names that begin with $2.
 _send_signal() {
     kill -s "$1" $(cat "$_state/pids/$2"*)
 } 2>/dev/null
+
+_broadcast_signal() {
+    _run_on_others _run_on srun _send_signal "$@" 2>/dev/null
+    _send_signal "$@"
+}
 
 # Replaces this subshell with a command, and records its pid under the name $1.
 _become() {
@@ -36,6 +66,17 @@ _wait_for() {
     while kill -0 "$1"; do wait "$1"; done
     wait "$1"
 } 2>/dev/null
+
+# Returns the highest exit code of some children.
+_wait_for_all() {
+    local _child _code _worst_code=0
+    for _child; do
+        _wait_for "$_child"
+        _code=$?
+        ((_code <= _worst_code)) || _worst_code=$_code
+    done
+    return $_worst_code
+}
 
 # Prints a path with the filename patterns of sbatch(1) replaced.
 _expand_path() {
@@ -55,7 +96,7 @@ _expand_path() {
         J) _value=$SLURM_JOB_ID${SLURM_STEP_ID:+.$SLURM_STEP_ID} ;;
         j) _value=$SLURM_JOB_ID ;;
         N) _value=$SLURMD_NODENAME ;;
-        n) _value=0 ;;
+        n) _value=$SLURM_NODEID ;;
         s) _value=${SLURM_STEP_ID:-batch} ;;
         t) _value=$SLURM_PROCID ;;
         u) _value=$SLURM_JOB_USER ;;
@@ -105,17 +146,23 @@ _export_job_variables() {
     fi
     [[ -z $SLURM_ARRAY_TASK_ID ]] || export SLURM_ARRAY_JOB_ID=$_first_id
     export SLURM_JOB_ID=$_id SLURM_JOBID=$_id SLURMD_NODENAME=$_node SLURM_CLUSTER_NAME=trimast
-    # Tasks connect to the first node of the list.
-    getent ahosts "$_node" &>/dev/null || _node=localhost
-    export SLURM_JOB_NODELIST=$_node SLURM_NODELIST=$_node SLURM_JOB_NUM_NODES=1 SLURM_NNODES=1
+    if [[ $TRIMAST_NODE_HOSTS ]]; then
+        SLURMD_NODENAME=$_hosts
+    else
+        # Tasks connect to the first node of the list.
+        getent ahosts "$_node" &>/dev/null || _node=localhost
+        _hosts=("$_node")
+        # The mpiexec of MPICH and of Intel MPI would otherwise ask Slurm to start its processes.
+        export HYDRA_LAUNCHER=fork I_MPI_HYDRA_BOOTSTRAP=fork
+    fi
+    export SLURM_JOB_NODELIST=${TRIMAST_NODE_HOSTS:-$_node} SLURM_JOB_NUM_NODES=${#_hosts[@]}
+    export SLURM_NODELIST=$SLURM_JOB_NODELIST SLURM_NNODES=$SLURM_JOB_NUM_NODES
     export SLURM_NODEID=0 SLURM_PROCID=0 SLURM_LOCALID=0 SLURM_GTIDS=0
     export SLURM_JOB_UID=$UID SLURM_JOB_USER=${USER:-$(id -un 2>/dev/null)}
     [[ $SLURM_SUBMIT_DIR != . ]] || SLURM_SUBMIT_DIR=$PWD
     export SLURM_SUBMIT_DIR=${SLURM_SUBMIT_DIR:-$MESOS_SANDBOX} SLURM_TMPDIR=$_state/tmp
     ((TRIMAST_ATTEMPT == 0)) || export SLURM_RESTART_COUNT=$TRIMAST_ATTEMPT
     [[ -z $SLURM_GPUS ]] || export SLURM_JOB_GPUS=$TRIMAST_GPUS
-    # The mpiexec of MPICH and of Intel MPI would otherwise ask Slurm to start its processes.
-    export HYDRA_LAUNCHER=fork I_MPI_HYDRA_BOOTSTRAP=fork
     # Open MPI would bind the ranks of all jobs on a machine to its first cores.
     export OMPI_MCA_hwloc_base_binding_policy=${OMPI_MCA_hwloc_base_binding_policy:-none}
     export PRTE_MCA_hwloc_default_binding_policy=${PRTE_MCA_hwloc_default_binding_policy:-none}
@@ -126,8 +173,14 @@ _export_job_variables() {
     fi
 }
 
+# Fills the directory `_state` of this node.
 _install_commands() {
     local _name _profile
+    mkdir -p "$_state"/{bin,pids,slots,tmp} || exit
+    if [[ $TRIMAST_SLURM_SCRIPT ]]; then
+        printf %s "$TRIMAST_SLURM_SCRIPT" >"$_state/slurm_script" || exit
+        chmod +x "$_state/slurm_script"
+    fi
     printf '#!/bin/bash\n%s\n' "$TRIMAST_SLURM_RUNTIME" >"$_state/bin/srun" || exit
     chmod +x "$_state/bin/srun"
     for _name in salloc sbatch sbcast scancel scontrol; do
@@ -157,6 +210,10 @@ _install_commands() {
     export BASH_ENV=$_state/bash_env
 }
 
+_install_on() {
+    "$TRIMAST_RSH" "$1" exec /bin/bash -c \''eval "$TRIMAST_SLURM_RUNTIME"'\' srun --trimast-call _install_commands
+}
+
 # Prints the file $1 without its first $2 bytes, as it grows, until the process $3 has exited.
 _follow() {
     trap '' "${_stop_signals[@]}"
@@ -179,7 +236,7 @@ _signal_later() {
         (($? == 124)) || return
         if read -r _limit <"$MESOS_SANDBOX/.trimast-time-limit"; then _delay=$((_limit - TRIMAST_SLURM_SIGNAL_LEAD)); fi
         ((SECONDS >= _delay)) || continue
-        if [[ -z $_sent_delay ]] || ((_delay > _sent_delay)); then _send_signal "$2" "$3"; fi
+        if [[ -z $_sent_delay ]] || ((_delay > _sent_delay)); then _broadcast_signal "$2" "$3"; fi
         _sent_delay=$_delay
     done
 } 2>/dev/null
@@ -187,18 +244,14 @@ _signal_later() {
 _run_job() {
     local _command=("$@") _input=$TRIMAST_SLURM_INPUT _output=$TRIMAST_SLURM_OUTPUT _error=$TRIMAST_SLURM_ERROR
     local _open_mode=$TRIMAST_SLURM_OPEN_MODE _stdout _stderr _stdout_bytes _stderr_bytes _script _code
-    _state=$(mktemp -d "$MESOS_SANDBOX/.slurm.XXXXXX") || exit
+    _state=$(mktemp -d "${TRIMAST_NODE_STATE:-$MESOS_SANDBOX}/.slurm.XXXXXX") || exit
     export TRIMAST_SLURM_STATE=$_state
     # During a stop, tasks may outlive the script, and still need their temporary files.
     trap '[[ -e $_state/stopping ]] || rm -rf "$_state"' EXIT
-    mkdir "$_state"/{bin,pids,slots,tmp} || exit
     _export_job_variables
+    _run_on_others _install_on || exit
     _install_commands
-    if [[ $TRIMAST_SLURM_SCRIPT ]]; then
-        printf %s "$TRIMAST_SLURM_SCRIPT" >"$_state/slurm_script" || exit
-        chmod +x "$_state/slurm_script"
-        _command[TRIMAST_SLURM_SCRIPT_POSITION]=$_state/slurm_script
-    fi
+    [[ -z $TRIMAST_SLURM_SCRIPT ]] || _command[TRIMAST_SLURM_SCRIPT_POSITION]=$_state/slurm_script
     unset TRIMAST_SLURM_IDS TRIMAST_SLURM_RUNTIME TRIMAST_SLURM_SCRIPT
 
     _create_output_files
@@ -229,6 +282,10 @@ _run_job() {
 # Ends the attempt, and asks for another. As in Slurm, the script and its tasks get SIGTERM, and SIGKILL after a grace period.
 _requeue() {
     local _script
+    if ((_own_node)); then
+        _run_on 0 scontrol _requeue "$@" </dev/null
+        return
+    fi
     [[ $TRIMAST_SLURM_REQUEUE ]] || _refuse "the job cannot be requeued, because it has --no-requeue"
     case $* in
     "$SLURM_JOB_ID" | "${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID") ;;
@@ -241,225 +298,9 @@ _requeue() {
     (
         trap '' "${_stop_signals[@]}"
         sleep 0.2 # The caller learns of the success first.
-        _send_signal TERM ''
-        timeout "${TRIMAST_SLURM_GRACE_S:-30}" tail -f -s 0.2 --pid="$_script" /dev/null || _send_signal KILL ''
+        _broadcast_signal TERM ''
+        timeout "${TRIMAST_SLURM_GRACE_S:-30}" tail -f -s 0.2 --pid="$_script" /dev/null || _broadcast_signal KILL ''
     ) </dev/null &>/dev/null &
-}
-
-# srun
-
-# Applies a list such as `ALL,RATE=2`.
-_export_step_variables() {
-    local _entries
-    IFS=, read -ra _entries <<<"$1"
-    [[ ${_entries^^} == ALL && $1 != *[\"\'$'\n']* ]] || _refuse "--export=$1 is not supported; use env"
-    ((${#_entries[@]} == 1)) || export -- "${_entries[@]:1}" || _refuse "--export=$1 is not valid"
-}
-
-_parse_step_options() {
-    local _short=+A:c:D:e:G:i:J:K::lm:N:n:Oo:p:Qq:suvw: _long=$_harmless_options _words _option _value
-    _long+=,chdir:,cpus-per-task:,error:,export:,gpus:,gpus-per-node:,gpus-per-task:,gres:,input:,job-name:
-    _long+=,kill-on-bad-exit::,label,mpi:,nodelist:,nodes:,ntasks:,ntasks-per-node:,open-mode:,output:,overlap,time:
-    _long+=,cpu-bind:,cpu_bind:,exact,exclusive,mem:,mem-per-cpu:,mem-per-gpu:,unbuffered,wait:,jobid:
-    _words=$(getopt -n option -o $_short -l "$_long" -- "$@" 2>&1) ||
-        _refuse "${_words%%$'\n'*}; see docs/reference/slurm.md for the supported options"
-    eval "set -- $_words"
-    while [[ $1 != -- ]]; do
-        _option=$1
-        _value=
-        shift
-        if [[ ,$_long == *,"${_option#--}":* || $_short == *"${_option#-}":* ]]; then
-            _value=$1
-            shift
-        fi
-        case $_option in
-        -n | --ntasks) _tasks=$_value ;;
-        --ntasks-per-node) _tasks=${_tasks:-$_value} ;;
-        -c | --cpus-per-task) _cpus_per_task=$_value ;;
-        -G | --gpus | --gpus-per-node) _gpus=${_value##*:} ;;
-        --gpus-per-task) _gpus_per_task=${_value##*:} ;;
-        --gres) _gpus=${_value##gpu*:} ;;
-        -N | --nodes) [[ ${_value%-*} == 1 ]] || _refuse "$_option $_value: the job has one node" ;;
-        -w | --nodelist) [[ $_value == "$SLURM_NODELIST" ]] || _refuse "$_value is not the node of the job" ;;
-        -D | --chdir) cd -- "$_value" || _refuse "cannot change to the directory $_value" ;;
-        -J | --job-name) export SLURM_JOB_NAME=$_value ;;
-        -i | --input) _input=$_value ;;
-        -o | --output) _output=$_value ;;
-        -e | --error) _error=$_value ;;
-        --open-mode) _open_mode=$_value ;;
-        -l | --label) _has_labels=1 ;;
-        -K | --kill-on-bad-exit) _kills_on_failure=${_value:-1} ;;
-        -O | --overcommit | -s | --oversubscribe | --overlap) _overlaps=1 ;;
-        --mpi) _mpi=$_value ;;
-        --jobid) [[ $_value == "$SLURM_JOB_ID" ]] || _refuse "$_value is not the id of this job" ;;
-        --export) _export_step_variables "$_value" ;;
-        --time | --wait) _refuse "$_option is not supported; use timeout, or --kill-on-bad-exit" ;;
-        esac
-    done
-    _command=("${@:2}")
-}
-
-# Fills in what the options have left open, and refuses a step that the job cannot run.
-_size_step() {
-    _tasks=${_tasks:-${SLURM_NTASKS:-1}}
-    [[ $_gpus != none ]] || _gpus=0
-    [[ $_gpus ]] || _gpus_per_task=${_gpus_per_task:-$SLURM_GPUS_PER_TASK}
-    [[ $_tasks$_cpus_per_task$_gpus$_gpus_per_task =~ ^[1-9][0-9]*$ ]] ||
-        _refuse "the numbers of tasks, CPUs and GPUs must be whole numbers"
-    [[ $_command ]] || _refuse "the command is missing"
-    [[ " ${_command[*]} " != *" : -"* ]] || _refuse "heterogeneous steps are not supported"
-    [[ ${_mpi:-none} == none || $_tasks == 1 ]] || _refuse "cannot start MPI programs; use mpiexec -n $_tasks"
-    [[ -z $TRIMAST_PEERS ]] || _refuse "cannot start tasks in the other instances of a gang; omit srun"
-    if [[ -z $_cpus_per_task ]]; then
-        _cpus_per_task=${SLURM_CPUS_PER_TASK:-1}
-        ((_tasks * _cpus_per_task <= SLURM_CPUS_ON_NODE)) || _cpus_per_task=1
-    fi
-    [[ -z $_gpus_per_task ]] || _gpus=$((_tasks * _gpus_per_task))
-    ((_overlaps || _tasks * _cpus_per_task <= SLURM_CPUS_ON_NODE)) ||
-        _refuse "the step needs $((_tasks * _cpus_per_task)) CPUs, but the job has $SLURM_CPUS_ON_NODE"
-    ((_gpus <= SLURM_GPUS_ON_NODE)) || _refuse "the step needs $_gpus GPUs, but the job has ${SLURM_GPUS_ON_NODE:-0}"
-}
-
-# Waits for $2 of the $3 slots of the kind $1, and puts their numbers into `_slots`. A slot names the step that has it.
-_take_slots() {
-    local _slot _holder
-    _slots=()
-    while true; do
-        for ((_slot = 0; _slot < $3 && ${#_slots[@]} < $2; _slot++)); do
-            if ((!_overlaps)); then
-                read -r _holder <"$_state/slots/$1$_slot" &&
-                    [[ -e $_state/step.$_holder ]] && kill -0 "$_holder" && continue
-                echo $$ >"$_state/slots/$1$_slot" || exit
-            fi
-            _slots+=("$_slot")
-        done
-        ((${#_slots[@]} < $2)) || return 0
-        sleep 0.1
-    done
-} 2>/dev/null
-
-# Limits the visible GPUs to those at the given positions.
-_select_gpus() {
-    local _variable _devices _position _selected
-    for _variable in CUDA_VISIBLE_DEVICES HIP_VISIBLE_DEVICES ROCR_VISIBLE_DEVICES; do
-        IFS=, read -ra _devices <<<"${!_variable}"
-        # The script has made a choice of its own.
-        ((${#_devices[@]} == SLURM_GPUS_ON_NODE)) || continue
-        _selected=
-        for _position; do _selected+=,${_devices[_position]}; done
-        export "$_variable=${_selected#,}"
-        # HIP counts only the GPUs that ROCR has selected.
-        if [[ $_variable == ROCR_* && -n $HIP_VISIBLE_DEVICES ]]; then
-            _selected=$(seq -s, 0 $(($# - 1)))
-            export HIP_VISIBLE_DEVICES=$_selected CUDA_VISIBLE_DEVICES=$_selected
-        fi
-    done
-}
-
-_add_labels() {
-    trap '' "${_stop_signals[@]}"
-    exec sed -u "s/^/$(printf "%${#_last_rank}d" "$SLURM_PROCID"): /"
-}
-
-_run_task() {
-    local _name=task.$$.$1 _code
-    trap : "${_stop_signals[@]}"
-    export SLURM_PROCID=$1 SLURM_LOCALID=$1
-    if [[ $_gpus_per_task ]]; then
-        _select_gpus "${_slots[@]:$1*_gpus_per_task:_gpus_per_task}"
-    elif [[ $_gpus ]]; then
-        _select_gpus "${_slots[@]}"
-    fi
-    _redirect_streams
-    if [[ $_collector ]]; then exec < <(_follow "$_state/stdin.$$" 0 "$_collector"); fi
-    if ((_has_labels)); then
-        {
-            trap : "${_stop_signals[@]}"
-            _become "$_name" "${_command[@]}" 2>&1 >&3 3>&- | _add_labels >&2
-        } 3>&1 | _add_labels
-    else
-        (_become "$_name" "${_command[@]}")
-    fi
-    _code=$?
-    rm -f "$_state/pids/$_name"
-    if ((_code && _kills_on_failure)); then _send_signal KILL task.$$.; fi
-    return $_code
-}
-
-# Passes a signal on to the tasks, unless they have got it too: a second one could interrupt their checkpoint.
-# The process `_witness` shows that, by dying of it.
-_forward_signal() {
-    sleep 0.2
-    if kill -0 "$_witness" 2>/dev/null; then _send_signal "$1" task.$$.; fi
-}
-
-_run_step() {
-    local _command _tasks _cpus_per_task=$SRUN_CPUS_PER_TASK _gpus _gpus_per_task _mpi=$SLURM_MPI_TYPE _collector
-    local _has_labels=${SLURM_LABELIO:+1} _kills_on_failure=$SLURM_KILL_BAD_EXIT
-    local _input _output _error _open_mode=$TRIMAST_SLURM_OPEN_MODE _slots _id=0 _rank _last_rank _signal
-    local _children=() _child _code _worst_code=0 _witness
-    # A step within a step would wait for its parent forever.
-    local _overlaps=${SLURM_STEP_ID:+1}
-    [[ -z $SLURM_OVERLAP$SLURM_OVERCOMMIT ]] || _overlaps=1
-    _parse_step_options "$@"
-    _size_step
-    trap 'rm -f "$_state/step.$$" "$_state/stdin.$$"' EXIT
-    : >"$_state/step.$$"
-    # Only one step collects slots at a time, or two could each hold a part of what they need.
-    {
-        ((_overlaps)) || flock 9 || _refuse "needs the program flock"
-        _take_slots cpu $((_overlaps ? 0 : _tasks * _cpus_per_task)) "$SLURM_CPUS_ON_NODE"
-        _take_slots gpu "${_gpus:-0}" "${SLURM_GPUS_ON_NODE:-0}"
-    } 9>>"$_state/queue"
-    {
-        flock 9
-        _id=$(wc -l <"$_state/steps")
-        echo >&9
-    } 9>>"$_state/steps"
-
-    _last_rank=$((_tasks - 1))
-    export SLURM_STEP_ID=$_id SLURM_STEPID=$_id SLURM_STEP_NODELIST=$SLURM_NODELIST SLURM_STEP_NUM_NODES=1
-    export SLURM_NTASKS=$_tasks SLURM_NPROCS=$_tasks SLURM_NTASKS_PER_NODE=$_tasks SLURM_TASKS_PER_NODE=$_tasks
-    export SLURM_STEP_NUM_TASKS=$_tasks SLURM_STEP_TASKS_PER_NODE=$_tasks SLURM_CPUS_PER_TASK=$_cpus_per_task
-    export SLURM_GTIDS=$(seq -s , 0 $_last_rank) SLURM_LAUNCH_NODE_IPADDR=127.0.0.1
-    if ((_tasks > 1)) && [[ -z $_mpi ]]; then
-        # Without a process manager, each task of an MPI program would be rank 0 of 1, and the job would succeed.
-        # With these values, MPICH and Open MPI report an error instead.
-        export PMI_PORT='(use mpiexec instead of srun):1' OMPI_MCA_pml=use-mpiexec-instead-of-srun
-    fi
-    [[ $_input != all ]] || _input=
-    [[ $_input != none ]] || _input=/dev/null
-    [[ $_output != none ]] || _output=/dev/null
-    [[ $_error != none ]] || _error=/dev/null
-    # As in Slurm, a program in the current directory needs no ./
-    if [[ -z $(type -P -- "$_command") && -x $_command ]]; then _command[0]=./$_command; fi
-
-    for _rank in $(seq 0 $_last_rank); do SLURM_PROCID=$_rank _create_output_files; done
-    if ((_tasks > 1)) && [[ -z $_input && ! -c /dev/stdin ]]; then
-        # Each task gets all of the input, which may never end. With pipes, a task that reads none would block the rest.
-        : >"$_state/stdin.$$"
-        (trap '' "${_stop_signals[@]}" && exec cat >>"$_state/stdin.$$") <&0 &
-        _collector=$!
-    fi
-    (ulimit -c 0 && trap - "${_stop_signals[@]}" && exec tail -f --pid=$$ /dev/null) &>/dev/null &
-    _witness=$!
-    disown
-    for _signal in "${_stop_signals[@]}"; do trap "_forward_signal $_signal" "$_signal"; done
-    for _rank in $(seq 0 $_last_rank); do
-        (_run_task "$_rank") <&0 &
-        _children+=($!)
-    done
-    for _child in "${_children[@]}"; do
-        _wait_for "$_child"
-        _code=$?
-        ((_code <= _worst_code)) || _worst_code=$_code
-    done
-    if [[ $_collector ]]; then
-        { kill -KILL "$_collector"; wait "$_collector"; } 2>/dev/null
-        (($? != 1)) || _refuse "cannot store the input of the step"
-    fi
-    kill -KILL "$_witness" 2>/dev/null
-    exit $_worst_code
 }
 
 # A job that a script has submitted may have inherited its PATH.
@@ -470,17 +311,19 @@ fi
 
 case "${0##*/} $*" in
 slurm-job*) _run_job "$@" ;;
+"${0##*/} --trimast-call "*) "${@:2}" ;;
+"srun --trimast-rank") _continue_step "$TRIMAST_SLURM_STEP" _run_mpi_task ;;
 # Programs probe for Slurm in this way, and work without it. The mpirun of Open MPI 5 is one of them.
 "${0##*/} --version" | "${0##*/} -V" | "${0##*/} --help") exit 1 ;;
 srun*) _run_step "$@" ;;
-"scontrol show hostname"*\[*) _refuse "$*: ranges are not supported; the job has one node" ;;
+"scontrol show hostname"*\[*) _refuse "$*: ranges are not supported; pass \$SLURM_JOB_NODELIST" ;;
 "scontrol show hostname"*) tr , '\n' <<<"${3:-$SLURM_NODELIST}" ;;
 "scontrol show"*)
     echo "trimast: scontrol $*: is not available; use trimast job show $TRIMAST_JOB" >&2
     exit 1
     ;;
 "scontrol requeue "*) _requeue "${@:2}" ;;
-sbcast*) cp "$@" || _refuse "cannot copy the file" ;;
+sbcast*) _broadcast_file "$@" ;;
 "module "*purge | "module reset" | "module list" | "module unload "* | "ml "*purge | "ml ") ;;
 module* | ml*) _refuse "$*: this agent has no environment modules; install them, or use --image or --env PATH" ;;
 *) _refuse "$*: is not available in a job; use trimast submit with --after, or trimast cancel" ;;

@@ -38,6 +38,7 @@ from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.jobs.gangs import NODE_KEY
 from trimast.model.jobs.info import JOBS, ports_of_launch
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resource_kind import plain, without_volumes
@@ -193,9 +194,9 @@ def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.A
         checkpoint=task.metadata.checkpoint,
         needs_lease=task.metadata.needs_lease,
     )
-    # A task starts only once, so the core need not keep its inputs and secrets.
+    # A task starts only once. From now on, only the routes between nodes need a secret.
     task.inputs = ()
-    task.secrets = ()
+    task.secrets = tuple(secret for secret in task.secrets if secret.name == NODE_KEY)
     return [order]
 
 

@@ -25,7 +25,7 @@ class AgentLink(Struct):
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
         served_users: See `is_served`.
-        job_volumes, copies_results, holds_leases: See `Hello`.
+        job_volumes, copies_results, holds_leases, can_be_node: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -60,6 +60,7 @@ class AgentLink(Struct):
     machine: MachineReport = NO_MACHINE_REPORT
     copies_results: bool = False
     holds_leases: bool = False
+    can_be_node: bool = False
 
     @classmethod
     def from_hello(cls, hello: Hello, agent_id: AgentId, now_ms: int) -> Self:
@@ -83,4 +84,5 @@ class AgentLink(Struct):
             incarnation=incarnation,
             copies_results=hello.copies_results,
             holds_leases=hello.holds_leases,
+            can_be_node=hello.can_be_node,
         )

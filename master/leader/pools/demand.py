@@ -96,6 +96,7 @@ def _imagine(state: LeaderState, machine_id: AgentId, pool: str, shape: AgentTra
     room = Room(agent, shape.resources, shape.resources)
     if abilities := state.pools.abilities.get(pool):
         room.can_bridge = abilities.can_bridge
+        room.can_be_node = abilities.can_be_node
         room.volume_roots = abilities.volume_roots
     return room
 

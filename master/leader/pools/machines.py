@@ -235,6 +235,7 @@ def _examine_agent(
     memory.abilities[info.name] = Capacity(
         total=link.info.resources,
         can_bridge=link.can_bridge,
+        can_be_node=link.can_be_node,
         volume_roots=link.volume_roots,
         rules=AgentRules(served_users=link.served_users),
     )

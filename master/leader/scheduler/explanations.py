@@ -306,6 +306,7 @@ _ORDER = (
     UnschedulableReason.CLOSING,
     *UNAVAILABILITY_NAMES,
     UnschedulableReason.NO_BRIDGE,
+    UnschedulableReason.NO_NODE,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
     UnschedulableReason.NOT_SERVED,
@@ -329,6 +330,10 @@ _TEXTS = {
     UnschedulableReason.NO_BRIDGE: (
         _HAVE,
         "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
+    ),
+    UnschedulableReason.NO_NODE: (
+        _ARE,
+        "unable to be one of several `nodes`, which needs root, --allow-exec and an upgraded agent",
     ),
     UnschedulableReason.NO_DATA: (
         ("lacks", "lack"),

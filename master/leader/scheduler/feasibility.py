@@ -14,7 +14,12 @@ from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_name
 from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.closing_times import find_closing_ms
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
-from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity, EligibleAgents
+from trimast.master.leader.scheduler.memory.agent_index import (
+    NO_RULES,
+    AgentRules,
+    Capacity,
+    EligibleAgents,
+)
 from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
@@ -78,6 +83,8 @@ class UnschedulableReason(StrEnum):
     """The agent cannot separate users, and its operator has not named the job's owner."""
     NO_BRIDGE = "no_bridge"
     """The agent cannot give tasks their own IP address."""
+    NO_NODE = "no_node"
+    """The agent cannot be one of the machines of a job with `nodes`."""
     NO_VOLUME = "no_volume"
     """The agent does not allow a volume of the job."""
     NO_DATA = "no_data"
@@ -102,6 +109,7 @@ class UnschedulableReason(StrEnum):
             UnschedulableReason.RESTRICTED,
             UnschedulableReason.NOT_SERVED,
             UnschedulableReason.NO_BRIDGE,
+            UnschedulableReason.NO_NODE,
             UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
         }
@@ -191,6 +199,7 @@ class Snapshot:
             and _is_idle(cluster, agent_id),
             status=cluster.agents.status(agent_id),
             can_bridge=link is None or link.can_bridge,
+            can_be_node=link is None or link.can_be_node,
             volume_roots=("/",) if link is None else link.volume_roots,
             loads=usable_loads(cluster, agent_id),
         )
@@ -523,6 +532,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
         job.run.ports,
         job.policy.constraints,
         needs_bridge(job),
+        job.policy.has_nodes,
         volumes,
         excluding,
     )
@@ -557,7 +567,7 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.RESTRICTED
     if not room.serves_owner:
         return UnschedulableReason.NOT_SERVED
-    capacity = Capacity(room.total, room.can_bridge, room.volume_roots)
+    capacity = Capacity(room.total, room.can_bridge, room.volume_roots, NO_RULES, room.can_be_node)
     if reason := _validate_capacity(job, capacity):
         return reason
     if unavailability := find_unavailability(agent, room.status):
@@ -590,6 +600,8 @@ def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
 def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:
     if not capacity.can_bridge and needs_bridge(job):
         return UnschedulableReason.NO_BRIDGE
+    if not capacity.can_be_node and job.policy.has_nodes:
+        return UnschedulableReason.NO_NODE
     for volume in host_volumes_of(job.run.template):
         roots = (f"{root.rstrip('/')}/" for root in capacity.volume_roots)
         if not f"{volume.host_path}/".startswith(tuple(roots)):

@@ -54,6 +54,7 @@ def _index_agent(state: LeaderState, agent_id: AgentId) -> None:
     capacity = Capacity(
         total=usable_total(state, agent_id),
         can_bridge=link.can_bridge,
+        can_be_node=link.can_be_node,
         volume_roots=link.volume_roots,
         rules=AgentRules(agent.restriction, find_closing_ms(state, agent), link.served_users),
     )

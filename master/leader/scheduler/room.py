@@ -37,6 +37,7 @@ class Room(Struct):
         running: The number of instances of the job that run or are starting there.
         is_failing: Whether every instance of the job fails there.
         can_bridge: Whether tasks without an image can have their own address. True if unknown.
+        can_be_node: See `Hello`. True if unknown.
         volume_roots: The directories that images may mount. All of them, if unknown.
         withheld: The free resources that are reserved for other jobs.
         owed: The reserved resources that are still in use.
@@ -57,6 +58,7 @@ class Room(Struct):
     is_failing: bool = False
     status: AgentStatus = _READY
     can_bridge: bool = True
+    can_be_node: bool = True
     volume_roots: tuple[str, ...] = ("/",)
     withheld: Resources = NOTHING
     owed: Resources = NOTHING

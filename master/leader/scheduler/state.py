@@ -56,6 +56,7 @@ class JobScheduler(Struct):
         scaling: The services with `scale`, in the order of their next examination.
         spreading: The services with several instances and `spread`, in the same kind of order.
         peers: The fence and the addresses of the most recently started gang.
+        node_agents: The fence and the agents of the most recently started job with `nodes`.
         changes: The fence and the checkpoints to merge of the most recently resumed gang.
         inputs: The inputs of recently started jobs.
     """
@@ -98,6 +99,7 @@ class JobScheduler(Struct):
 
     # Caches for the orders that agents get.
     peers: tuple[int, tuple[str, ...]] = (0, ())
+    node_agents: tuple[int, tuple[str, ...]] = (0, ())
     changes: tuple[int, tuple[CheckpointSource, ...]] = (0, ())
     inputs: InputLocator = field(default_factory=InputLocator)
 

@@ -22,6 +22,7 @@ from trimast.model.releases import Rule
 _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
+    "ntasks": "nodes",
     "is_shared": "shared",
     "after": "after",
     "input_from": "input_from",

@@ -39,6 +39,7 @@ from trimast.master.registry.services.targets import move_to_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.choices import SLURM_REQUEUE
+from trimast.model.jobs.gangs import NODE_LOST_EXIT_CODE
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.refusal import RefusalReason
 from trimast.model.releases import Rule
@@ -233,8 +234,7 @@ def _finish_attempt(
             reason_of_loss = explain_loss(update, is_inherited=state.is_inherited(task))
             record = replace(record, reason=reason_of_loss)
         finished = replace(finished, reason=record.reason)
-    elif _has_requeued_itself(state, job, record):
-        message = "it has requeued itself"
+    elif message := _explain_requeue(state, job, record):
         record = replace(record, reason=EndReason.REQUEUED, exit_code=None, message=message)
         finished = replace(finished, reason=record.reason)
     if record.last_error_line and record.is_success:
@@ -301,12 +301,18 @@ def _finish_attempt(
     return stopped
 
 
-def _has_requeued_itself(state: RegistryState, job: JobRecord, record: Attempt) -> bool:
+def _explain_requeue(state: RegistryState, job: JobRecord, record: Attempt) -> str | None:
+    """Return why an attempt has asked for another one, or None if it has not."""
     # A script may also ask for it in its handler for the signal of the time limit.
     if not record.exit_code or record.reason not in (EndReason.EXITED, EndReason.TIME_LIMIT):
-        return False
+        return None
+    has_lost_node = job.info.policy.has_nodes and record.exit_code == NODE_LOST_EXIT_CODE
+    if has_lost_node and record.reason is EndReason.EXITED:
+        return "it has lost another node"
     code = dict(job.info.run.template.command.environment).get(SLURM_REQUEUE)
-    return code == str(record.exit_code) and state.follows(Rule.REQUEUE_SCRIPTS)
+    if code == str(record.exit_code) and state.follows(Rule.REQUEUE_SCRIPTS):
+        return "it has requeued itself"
+    return None
 
 
 def _keeps_failure(job: JobRecord, number: int, instance: Instance) -> bool:

@@ -99,6 +99,10 @@ def define_job(
         "labels": dict(task.labels),
     }
     definition: dict[str, Any] = {name: value for name, value in fields.items() if value}
+    if info.policy.has_nodes:
+        for implied in ("count", "gang", "max_per_agent"):
+            del definition[implied]
+        return definition | {"nodes": info.count, "ntasks": info.policy.ntasks}
     # This field bypasses the filter above, because 0 is a limit too.
     if info.policy.max_failed < COUNT_MAX:
         definition["max_failed"] = info.policy.max_failed

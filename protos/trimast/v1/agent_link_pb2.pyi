@@ -652,6 +652,7 @@ class Hello(_message.Message):
     SETS_TIME_LIMITS_FIELD_NUMBER: _builtins.int
     SHARES_GPUS_FIELD_NUMBER: _builtins.int
     HOLDS_LEASES_FIELD_NUMBER: _builtins.int
+    CAN_BE_NODE_FIELD_NUMBER: _builtins.int
     SHARES_ACCOUNT_FIELD_NUMBER: _builtins.int
     SERVED_USERS_FIELD_NUMBER: _builtins.int
     COPIES_RESULTS_FIELD_NUMBER: _builtins.int
@@ -686,6 +687,8 @@ class Hello(_message.Message):
     shares_gpus: _builtins.bool
     holds_leases: _builtins.bool
     """It obeys LaunchTemplate.needs_lease, and copies running checkpoint directories."""
+    can_be_node: _builtins.bool
+    """It can be one of the machines of a job with `nodes`."""
     shares_account: _builtins.bool
     """It runs all tasks under its own account, and so serves only administrators and these users."""
     copies_results: _builtins.bool
@@ -732,13 +735,14 @@ class Hello(_message.Message):
         sets_time_limits: _builtins.bool = ...,
         shares_gpus: _builtins.bool = ...,
         holds_leases: _builtins.bool = ...,
+        can_be_node: _builtins.bool = ...,
         shares_account: _builtins.bool = ...,
         served_users: _abc.Iterable[_builtins.str] | None = ...,
         copies_results: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -431,6 +431,8 @@ class ProcessOptions(_message.Message):
     MOUNTS_FIELD_NUMBER: _builtins.int
     LOCAL_IMAGE_ID_FIELD_NUMBER: _builtins.int
     ENVIRONMENT_FIELD_NUMBER: _builtins.int
+    NODE_TASKS_FIELD_NUMBER: _builtins.int
+    NODE_AGENTS_FIELD_NUMBER: _builtins.int
     has_stdin: _builtins.bool
     output: _builtins.str
     error: _builtins.str
@@ -440,6 +442,7 @@ class ProcessOptions(_message.Message):
     is_service: _builtins.bool
     counts_calls: _builtins.bool
     local_image_id: _builtins.str
+    node_tasks: _builtins.int
     @_builtins.property
     def secret_variables(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -448,6 +451,8 @@ class ProcessOptions(_message.Message):
     def mounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProcessOptions.VolumeMount]: ...
     @_builtins.property
     def environment(self) -> Global___ProcessOptions.Environment: ...
+    @_builtins.property
+    def node_agents(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -464,10 +469,12 @@ class ProcessOptions(_message.Message):
         mounts: _abc.Iterable[Global___ProcessOptions.VolumeMount] | None = ...,
         local_image_id: _builtins.str = ...,
         environment: Global___ProcessOptions.Environment | None = ...,
+        node_tasks: _builtins.int = ...,
+        node_agents: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "environment", b"environment", "workdir", b"workdir"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "node_agents", b"node_agents", "node_tasks", b"node_tasks", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__workdir: _TypeAlias = _typing.Literal["workdir"]  # noqa: Y015
     _WhichOneofArgType__workdir: _TypeAlias = _typing.Literal["_workdir", b"_workdir"]  # noqa: Y015

@@ -506,4 +506,11 @@ JOB_OPTIONS: Final = (
         "Send only the variables of env, and run in the sandbox on a local cluster too.",
         kind="flag",
     ),
+    JobOption(
+        "--nodes",
+        "nodes",
+        "Number of machines, each with the resources of an instance. See srun and mpiexec.",
+        kind="integer",
+        bounds=(1, 200),
+    ),
 )

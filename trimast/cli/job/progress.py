@@ -38,6 +38,7 @@ class JobWatch:
         is_quiet: Print nothing but the reasons why tasks were stopped.
         task_input: What to send to the task of a single-instance job.
         pool: See `TaskStreams`.
+        has_nodes: The job has `nodes`, so that its first instance stands for all.
 
     Attributes:
         ended: The job and its instances, once the job has finished.
@@ -53,7 +54,9 @@ class JobWatch:
         is_quiet: bool = False,
         task_input: TaskInput | None = None,
         pool: ConnectionPool | None = None,
+        has_nodes: bool = False,
     ) -> None:
+        self._has_nodes = has_nodes
         self._pool = pool
         self._masters = masters
         self._client = client
@@ -149,7 +152,7 @@ class JobWatch:
     def _on_progress(self, shown: JobDetails) -> None:
         job = shown["job"]
         self._show_waits(shown)
-        if job["count"] > 1 or job["is_service"]:
+        if (job["count"] > 1 and not self._has_nodes) or job["is_service"]:
             if not self._is_quiet:
                 self._show_counts(job, job["calls"])
             for reason in (row["restart_reason"] for row in shown["instances"]):
@@ -159,8 +162,8 @@ class JobWatch:
                 self._print_stored_output()
             return
         has_ended = job["ended_at_ms"] is not None
-        rows = shown["instances"] or shown["successes"][-1:] or shown["failures"][-1:]
-        row = rows[0] if rows else None
+        rows = (*shown["instances"], *shown["successes"][::-1], *shown["failures"][::-1])
+        row = next((row for row in rows if row["number"] == 0), None)
         is_placed = row is not None and bool(row["agent_http"])
         current = ""
         if row is not None and is_placed:
@@ -283,14 +286,17 @@ class JobWatch:
             for caveat in list_caveats(job):
                 print_message(str(caveat))
             return
-        if job["count"] > 1 and job["failed"]:
+        # The other nodes are cancelled when the command fails, which needs no mention.
+        has_command_failed = self._has_nodes and any(row["number"] == 0 for row in failures)
+        is_single = job["count"] == 1 or has_command_failed
+        if not is_single and job["failed"]:
             report = self._client.report(self._name)
             for line in describe_failures(self._name, report, with_retried=False):
                 print_message(line)
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message = failure["message"]
-            if job["count"] == 1 and message and failure["reason"] != "exited":
+            if is_single and message and failure["reason"] != "exited":
                 print_message(message)
             cause = classify_row(failure)
             is_missing = cause is FailureCause.PROGRAM_MISSING
@@ -301,6 +307,8 @@ class JobWatch:
             self._print_build_log()
         for remedy in remedies:
             print_message(remedy)
+        if has_command_failed:
+            return
         if job["cancelled"] and not job["reason"]:
             print_message(f"{job['cancelled']} of {job['count']} instances were cancelled")
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):

@@ -27,8 +27,8 @@ from trimast.jobs.script_files import (
 from trimast.model.jobs.braces import count_placeholders
 from trimast.model.strings import validate_argument
 from trimast.process.text_files import NOT_UTF8
-from trimast.slurm.batch import BatchJob, Script, describe_array
-from trimast.slurm.request import Layout, Request
+from trimast.slurm.batch import BatchJob, Script, describe_array, describe_resources
+from trimast.slurm.request import ListAgents, Request, choose_layout
 from trimast.slurm.terms import Term
 
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
@@ -72,13 +72,19 @@ class PreparedJob(NamedTuple):
 
 
 def prepare_job(
-    fields: Mapping[str, Any], terms: Sequence[Term], *, is_local: bool, is_interactive: bool
+    fields: Mapping[str, Any],
+    terms: Sequence[Term],
+    *,
+    is_local: bool,
+    is_interactive: bool,
+    list_agents: ListAgents = list,
 ) -> PreparedJob:
     """Apply the options of Slurm, from the command line and the script, and make the script run.
 
     Args:
         fields: The job, with a name only if the user has chosen one.
         is_interactive: The user reads the output, so that it needs no file.
+        list_agents: See `Request`.
 
     Raises:
         ValueError: The request is invalid, or cannot be honored.
@@ -92,8 +98,10 @@ def prepare_job(
     is_wrapped = any(term.option.name == "wrap" for term in terms)
     reads_index = _ARRAY_INDEX in script.text and given.is_array
     if not (script.is_for_sbatch or script.uses_slurm or is_wrapped or reads_index):
-        request = Request(terms, fields, Layout.SINGLE)
+        request = Request(terms, fields, choose_layout(terms, fields), list_agents)
         job = parse_job(request.fields, is_local=is_local)
+        if "nodes" in request.fields:
+            job = job._replace(env={**describe_resources(request), **job.env})
         if "array" in request.fields:
             # Only a program that the command starts may read the index. These variables alone
             # make no library believe that it runs under Slurm.
@@ -103,7 +111,7 @@ def prepare_job(
             job = with_script(job)
         output = request.fields.get("output", "")
         return PreparedJob(job, request.warnings, output)
-    batch = BatchJob(script, terms, fields, is_local=is_local)
+    batch = BatchJob(script, terms, fields, is_local=is_local, list_agents=list_agents)
     if script.is_for_sbatch and not is_interactive:
         batch.add_default_output()
     job = batch.job

@@ -6,6 +6,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -43,11 +44,11 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.items import parse_decimal
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
-from trimast.net.client.responses import JobRow, Submission
+from trimast.net.client.responses import AgentRow, JobRow, Submission
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import ConnectionPool
 from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_file, read_stream
-from trimast.slurm.request import Layout, Request, format_warning
+from trimast.slurm.request import Layout, Request, choose_layout, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
@@ -186,7 +187,7 @@ def submit(
             job = parse_job(fields, is_local=masters.is_local)
         _note_sandboxed_output(job, str(fields.get("output") or ""))
     else:
-        prepared = _prepare(fields, options, is_local=masters.is_local, is_interactive=False)
+        prepared = _prepare(fields, options, masters, is_interactive=False)
         job = prepared.job
         waits |= prepared.waits and "cron" not in fields
         if each_line is not None and not mentions_item(job):
@@ -204,7 +205,7 @@ def submit(
         if not waits:
             print(submission["name"])
             return
-        watch = JobWatch(masters, client, submission["name"])
+        watch = JobWatch(masters, client, submission["name"], has_nodes="nodes" in job.verbatim)
         if fields.get("service"):
             sys.exit(watch.wait_for_rollout(submission["version"]))
         sys.exit(watch.wait())
@@ -288,7 +289,7 @@ def _read_job_lines(
 
 
 def _prepare(
-    fields: Mapping[str, Any], options: Mapping[str, Any], *, is_local: bool, is_interactive: bool
+    fields: Mapping[str, Any], options: Mapping[str, Any], masters: Masters, *, is_interactive: bool
 ) -> PreparedJob:
     """Apply `prepare_job`, and print its warnings."""
     explicit = dict(fields)
@@ -296,7 +297,11 @@ def _prepare(
         del explicit["name"]
     try:
         prepared = prepare_job(
-            explicit, options[SLURM_TERMS], is_local=is_local, is_interactive=is_interactive
+            explicit,
+            options[SLURM_TERMS],
+            is_local=masters.is_local,
+            is_interactive=is_interactive,
+            list_agents=partial(_list_agent_sizes, masters),
         )
         unused = describe_unused_parameters(parse_job(fields))
     except ValueError as error:
@@ -307,6 +312,18 @@ def _prepare(
         click.echo(f"trimast: warning: {printable(warning)}", err=True)
     _note_sandboxed_output(job, prepared.output)
     return prepared._replace(job=job._replace(verbatim={"name": fields["name"], **job.verbatim}))
+
+
+def _list_agent_sizes(masters: Masters) -> list[tuple[float, float]]:
+    """Return the CPUs and GPUs of each agent."""
+    from trimast.model.resource_syntax import resources_from_text  # Few jobs need it.
+
+    with cli_errors(), masters.jobs() as client:
+        rows: list[AgentRow] = list(client.api.list("/v1/agents"))
+    totals = (resources_from_text(row["resources"]).amounts for row in rows)
+    return [
+        (total.scalar_milli("cpus") / 1000, total.scalar_milli("gpus") / 1000) for total in totals
+    ]
 
 
 def _warn_about_slurm(warnings: Sequence[str]) -> None:
@@ -404,7 +421,11 @@ def _apply_options(
         # These options depend on the number of CPUs, which may be in the file.
         terms += read_keyword("cpus-per-task", fields.get("cpus"), f"{path}: cpus")
     try:
-        request = Request(terms, explicit, Layout.SINGLE)
+        sizes = {name: fields.get(name) for name in ("nodes", "ntasks", "cpus")}
+        layout = choose_layout(terms, sizes | explicit)
+        if layout is Layout.NODES:
+            explicit = sizes | explicit
+        request = Request(terms, explicit, layout)
     except Untranslatable as error:
         raise InvalidUsage(str(error)) from None
     _warn_about_slurm(request.warnings)
@@ -461,7 +482,7 @@ def run(
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(target, waits=True)
-    job = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).job
+    job = _prepare(fields, options, masters, is_interactive=True).job
     job, task_input = _connect_input(job, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
     if fetches and job.is_array:
         raise InvalidUsage("--fetch needs a single instance; for an array, use `trimast job fetch`")
@@ -470,6 +491,7 @@ def run(
     if is_dry_run:
         print_dry_run(masters, job)
         return
+    has_nodes = "nodes" in job.verbatim
     pool = ConnectionPool()
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client, closing(pool):
         try:
@@ -479,7 +501,14 @@ def run(
                 client.cancel(job.verbatim["name"], "interrupted")
             raise
         watch = JobWatch(
-            masters, client, name, cancels=True, is_quiet=as_json, task_input=task_input, pool=pool
+            masters,
+            client,
+            name,
+            cancels=True,
+            is_quiet=as_json,
+            task_input=task_input,
+            pool=pool,
+            has_nodes=has_nodes,
         )
         exit_code = watch.wait()
         if as_json:

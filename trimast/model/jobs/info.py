@@ -20,6 +20,7 @@ from trimast.model.jobs.additions import Since
 from trimast.model.jobs.braces import substitute
 from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
+from trimast.model.jobs.gangs import assigns_own_ranks, describe_rank, describe_rendezvous
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import name_of
 from trimast.model.jobs.placeholders import substitute_item, substitute_slurm_patterns
@@ -210,6 +211,7 @@ class JobPolicy(Value):
         max_unavailable: How many instances may be down after a planned stop; None for the default.
         is_shared: Whether the job belongs to the members of its role.
         time_limit_change: The latest `ChangeTimeLimit` of this version, or None.
+        ntasks: For a gang whose instances are `nodes`, the processes that `mpiexec` starts; else 0.
     """
 
     is_service: bool
@@ -234,6 +236,12 @@ class JobPolicy(Value):
     max_unavailable: Annotated[int | None, Since(Rule.PACE_UPDATES)] = None
     is_shared: Annotated[bool, Since(Rule.SHARED_JOBS)] = False
     time_limit_change: Annotated[TimeLimitChange | None, Since(Rule.CHANGE_TIME_LIMITS)] = None
+    ntasks: Annotated[int, Since(Rule.NODES)] = 0
+
+    @property
+    def has_nodes(self) -> bool:
+        """Whether only the first of several instances runs the command."""
+        return self.ntasks > 0
 
 
 class JobInfo(Value):
@@ -443,8 +451,9 @@ def run_info(
     ports = tuple(mapped.values())
     command = _command_of(job, number, attempt, task.command, ports)
     if peers:
+        defaults = _describe_world(job, number, attempt, peers[0])
         gang_variables = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
-        variables = (*command.environment, *gang_variables, (PEERS, ",".join(peers)))
+        variables = (*defaults, *command.environment, *gang_variables, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
     task = replace(task, command=command, container=_with_ports(task, mapped))
     if (
@@ -459,6 +468,22 @@ def run_info(
     return replace(task, health_check=health_check)
 
 
+def _describe_world(
+    job: JobInfo, number: int, attempt: int, first_peer: str
+) -> list[tuple[str, str]]:
+    """Return the variables for the distributed programs of a gang, except those that it sets."""
+    job_variables = dict(job.run.template.command.environment)
+    if job.count == 1 or assigns_own_ranks(job_variables):
+        return []
+    variables = describe_rendezvous(job.name, attempt, first_peer)
+    if not job.policy.has_nodes:
+        variables |= describe_rank(variables, number, job.count)
+        if job.run.template.resources.scalar_milli("gpus") <= 1000:
+            # With this variable, Lightning would start no process for its further GPUs.
+            variables["LOCAL_RANK"] = "0"
+    return [(name, value) for name, value in variables.items() if name not in job_variables]
+
+
 def options_of(
     job: JobInfo, number: int, task: TaskInfo, peers: tuple[str, ...] = ()
 ) -> ProcessOptions:
@@ -469,15 +494,19 @@ def options_of(
         peers: For a gang, the addresses of all instances, by number.
     """
     runs_entrypoint = not task.command.value
+    options = job.run.options
+    if job.policy.has_nodes and number:  # Its processes write to the streams of the first node.
+        options = replace(options, output="", error="")
     return replace(
-        job.run.options,
-        output=output_path(job, number, job.run.options.output),
-        error=output_path(job, number, job.run.options.error),
+        options,
+        output=output_path(job, number, options.output),
+        error=output_path(job, number, options.error),
         workdir=cwd_of(job, number) if runs_entrypoint else None,
         is_service=job.policy.is_service,
         counts_calls=bool(job.run.calls),
         secret_variables=tuple(use.variable for use in job.run.secrets if use.variable),
         peers=peers,
+        node_tasks=job.policy.ntasks,
         mounts=tuple(VolumeMount(claim.path) for claim in job.run.claims if claim.path),
     )
 
@@ -551,8 +580,9 @@ def output_path(job: JobInfo, number: int, path: str) -> str:
     """Return an output file of an instance, absolute or relative to its sandbox; "" for none."""
     if not path:
         return ""
+    is_array = job.count > 1 and not job.policy.has_nodes
     path = substitute_slurm_patterns(
-        path, name_of(job.name), _item_of(job, number), is_array=job.count > 1
+        path, name_of(job.name), _item_of(job, number), is_array=is_array
     )
     return _fill_in(job, number, posixpath.join(job.run.cwd, path))
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo, Uri
-from trimast.model.container import ContainerInfo
+from trimast.model.container import ContainerInfo, Network
 from trimast.model.gpu_shares import check_gpus
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
@@ -65,6 +65,13 @@ OPTION_FIELDS: Final = tuple(
     name for name in ProcessOptions.__struct_fields__ if name in JobSpec.__struct_fields__
 )
 """The fields of a job that go into the `ProcessOptions` of the same name."""
+_NOT_WITH_NODES: Final = {
+    **dict.fromkeys(("array", "items", "grid", "calls"), "submit one job for each run"),
+    **dict.fromkeys(("count", "gang", "max_per_agent", "max_failed"), "`nodes` implies it"),
+    **dict.fromkeys(("image", "service", "health"), "use `count` and `gang` instead"),
+    "terminal": "use `trimast task exec --tty` once the job runs",
+    "at_most_once": "such a job always starts again if it loses a machine",
+}
 _OWN_PORT: Final = 1
 """Placeholder for the port that an instance will get."""
 _TEMPLATE: Final = TaskId("template")
@@ -81,6 +88,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         ValueError: names the field that is unknown or invalid, and the remedy.
     """
     spec = load_spec(JobSpec, fields)
+    if spec.nodes or spec.ntasks:
+        spec = _apply_nodes(spec, fields)
     grid = Grid(spec.items or (), spec.grid)
     if spec.items and not grid.values and spec.command in ("{}", ["{}"]):
         spec = replace(spec, command=["/bin/sh", "-c", "{}"])  # The items are commands.
@@ -105,8 +114,9 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     update = _build_update(spec, template, volumes.claims)
     policy = _build_policy(spec, update, array_limit)
     count = _choose_count(spec, items, policy.scale)
-    is_array = bool(items) or count > 1 or policy.scale is not None
-    if count > 1 and is_balanced_by_default(fields):
+    has_copies = count > 1 and not policy.has_nodes
+    is_array = bool(items) or has_copies or policy.scale is not None
+    if has_copies and is_balanced_by_default(fields):
         policy = replace(policy, strategy=Strategy.BALANCE)
     cwd = spec.cwd or ""
     paths = (cwd, spec.output, spec.error, *outputs)
@@ -142,6 +152,25 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     job = JobInfo(JobName(spec.name or ""), count, run, policy, encode_provenance(spec.provenance))
     check_job(job)
     return job
+
+
+def _apply_nodes(spec: JobSpec, fields: Mapping[str, Any]) -> JobSpec:
+    """Return the gang that `nodes` stands for. It keeps `ntasks` only if it has several nodes."""
+    if not spec.nodes:
+        raise ValueError("ntasks: needs `nodes`, the number of machines for these tasks")
+    tasks = spec.ntasks or spec.nodes
+    if tasks < spec.nodes:
+        raise ValueError(f"ntasks: must be at least `nodes` ({spec.nodes}), not {tasks}")
+    if fields.get("cpus") is None:
+        spec = replace(spec, cpus=math.ceil(tasks / spec.nodes))
+    if spec.nodes == 1:
+        return replace(spec, ntasks=None)
+    for name, remedy in _NOT_WITH_NODES.items():
+        if fields.get(name):
+            raise ValueError(f"nodes: several cannot be combined with `{name}`; {remedy}")
+    if spec.network not in (None, Network.HOST):
+        raise ValueError("nodes: several need the network `host`; omit `network`")
+    return replace(spec, ntasks=tasks, count=spec.nodes, gang=True, max_per_agent=1, max_failed=0)
 
 
 def is_balanced_by_default(fields: Mapping[str, Any]) -> bool:
@@ -202,6 +231,7 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         max_unavailable=spec.update.max_unavailable,
         update=update,
         scale=scale,
+        ntasks=spec.ntasks or 0,
     )
 
 

@@ -59,6 +59,9 @@ class ProcessOptions(Value):
         mounts: The named volumes.
         local_image_id: The image to run if the machine has it, whatever the tag stands for now.
         environment: The Python environment to run in.
+        node_tasks: See `JobPolicy.ntasks`.
+        node_agents: For a job with `nodes`, `KEY@HOST:PORT` of the agent of each instance. KEY is
+            as in `AgentRow.key`, and is empty without certificates.
     """
 
     has_stdin: bool = False
@@ -74,6 +77,8 @@ class ProcessOptions(Value):
     mounts: tuple[VolumeMount, ...] = ()
     local_image_id: str = ""
     environment: Annotated[Environment | None, Since(Rule.JOB_ENVIRONMENTS)] = None
+    node_tasks: Annotated[int, Since(Rule.NODES)] = 0
+    node_agents: Annotated[tuple[str, ...], Since(Rule.NODES)] = ()
 
     @property
     def merges_stderr(self) -> bool:

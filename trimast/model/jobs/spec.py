@@ -695,3 +695,13 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
         bool,
         doc("Send only the variables of `env`, and run in the sandbox on a local cluster too."),
     ] = False
+    nodes: Annotated[
+        Annotated[int, Meta(ge=1, le=GANG_MAX)] | None,
+        doc(
+            "Number of machines, each with the resources of an instance. See `srun` and `mpiexec`."
+        ),
+    ] = None
+    ntasks: Annotated[
+        Count | None,
+        doc("Number of processes that these two start.", unset="one per node", option=None),
+    ] = None

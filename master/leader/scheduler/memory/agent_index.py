@@ -54,6 +54,7 @@ class Capacity(NamedTuple):
     can_bridge: bool
     volume_roots: tuple[str, ...]
     rules: AgentRules = NO_RULES
+    can_be_node: bool = True
 
 
 class EligibleAgents(Struct):

@@ -1,0 +1,60 @@
+"""Prepares the instances of a job with `nodes`. `node.sh` is the part that runs in them."""
+
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from trimast.agent.core.effects import StartProcess
+from trimast.model.addresses import is_loopback
+from trimast.model.jobs.gangs import NODE_KEY, NODE_LOST_EXIT_CODE, distribute_tasks, split_peer
+from trimast.model.jobs.info import InstanceId
+
+_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_NODE_RUNTIME"')
+SERVE_COMMAND: Final = (*_ENTRY, "trimast-serve")
+"""The only command that another node can start. It reads a script from its input."""
+
+
+def wrap_command(program: str, arguments: list[str]) -> tuple[str, list[str]]:
+    """Return the program and the argv that run a job's command only on the first node."""
+    return _ENTRY[0], [*_ENTRY, "trimast-start", program, *arguments[1:]]
+
+
+def describe_node(order: StartProcess, agent_address: str) -> dict[str, str]:
+    """Return the variables for `node.sh`. This blocks.
+
+    Args:
+        agent_address: The `HOST:PORT` at which the task reaches this agent without TLS.
+    """
+    hosts = [split_peer(peer)[0] for peer in order.options.peers]
+    own_host = hosts[InstanceId.parse(order.key.task_id).number]
+    if len(set(hosts)) < len(hosts) and all(map(is_loopback, hosts)):
+        # The agents of a local cluster share an address, but MPI tells nodes apart by theirs.
+        hosts = [f"127.0.0.{number + 1}" for number in range(len(hosts))]
+    tasks = distribute_tasks(order.options.node_tasks, len(hosts))
+    return {
+        "TRIMAST_NODE_RUNTIME": _load_runtime(),
+        "TRIMAST_NODE_AGENT": agent_address,
+        "TRIMAST_NODE_HOSTS": ",".join(hosts),
+        "TRIMAST_NODE_TASKS": ",".join(map(str, tasks)),
+        "TRIMAST_NODE_INTERFACE": _find_interface(own_host),
+    }
+
+
+def _find_interface(host: str) -> str:
+    """Return the network interface with this address, or "" if there is none."""
+    if is_loopback(host):
+        return "lo"
+    for interface, addresses in psutil.net_if_addrs().items():
+        if any(address.address == host for address in addresses):
+            return interface
+    return ""
+
+
+@cache
+def _load_runtime() -> str:
+    source = Path(__file__).with_name("node.sh").read_text(encoding="utf-8")
+    lines = (line.strip() for line in source.splitlines())
+    code = (line for line in lines if line and not line.startswith("#"))
+    return "\n".join([f"_key_file={NODE_KEY}", f"_lost_code={NODE_LOST_EXIT_CODE}", *code])

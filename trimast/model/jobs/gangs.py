@@ -1,0 +1,60 @@
+"""What the instances of a gang, and the nodes of a job with `nodes`, know about each other.
+
+See docs/decisions/0203-programs-on-several-nodes.md.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+from zlib import crc32
+
+NODE_KEY: Final = ".node-key"
+"""The name and the file of the secret that the nodes of one attempt share. No user can take it."""
+NODE_LOST_EXIT_CODE: Final = 198
+"""The first node exits with this code if it has lost another node. The job then starts again."""
+RANKS_VARIABLE: Final = "TRIMAST_RANKS"
+"""A gang that sets this variable to `none` gets none of `describe_rank`."""
+_RENDEZVOUS_PORTS: Final = range(20_000, 30_000)
+"""These are below the default ports of agents, and below the ephemeral ports of Linux."""
+
+
+def split_peer(peer: str) -> tuple[str, str]:
+    """Return the host, and the port or "". An IPv6 address is in brackets if a port follows."""
+    if not peer.startswith("[") and peer.count(":") != 1:
+        return peer, ""
+    host, _, port = peer.rpartition(":")
+    return host.strip("[]"), port
+
+
+def describe_rendezvous(job: str, attempt: int, first_peer: str) -> dict[str, str]:
+    """Return the variables with the address at which the processes of PyTorch meet."""
+    host, port = split_peer(first_peer)
+    position = crc32(f"{job}.{attempt}".encode()) % len(_RENDEZVOUS_PORTS)
+    return {"MASTER_ADDR": host, "MASTER_PORT": port or str(_RENDEZVOUS_PORTS[position])}
+
+
+def describe_rank(rendezvous: Mapping[str, str], number: int, count: int) -> dict[str, str]:
+    """Return the variables that keep the instances of a gang from running as independent copies."""
+    remedy = "(submit MPI programs with --nodes, and start them with mpiexec)"
+    return {
+        "RANK": str(number),
+        "WORLD_SIZE": str(count),
+        "PET_NNODES": str(count),
+        "PET_NODE_RANK": str(number),
+        **{f"PET_{name}": value for name, value in rendezvous.items()},
+        # Without a process manager, each instance of an MPI program would be rank 0 of 1. With
+        # these values, MPICH, Open MPI 4 and Open MPI 5 fail instead. An mpiexec overrides them.
+        "PMI_PORT": f"{remedy}:1",
+        "OMPI_MCA_ess_singleton_server": f"file:{remedy}",
+        "PMIX_NAMESPACE": "use-mpiexec",
+    }
+
+
+def assigns_own_ranks(variables: Mapping[str, str]) -> bool:
+    """Return whether a gang has declined `describe_rank`, given the variables of its job."""
+    # submitit exports the variables of PyTorch itself, and fails if they are set already.
+    return variables.get(RANKS_VARIABLE) == "none" or "SUBMITIT_EXECUTOR" in variables
+
+
+def distribute_tasks(tasks: int, nodes: int) -> Sequence[int]:
+    """Return the number of tasks on each node. The first nodes get the remainder."""
+    return [tasks // nodes + int(node < tasks % nodes) for node in range(nodes)]
