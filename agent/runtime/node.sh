@@ -76,6 +76,17 @@ _print_changed_environment() {
     declare -fx
 }
 
+# Prints further variables for the ranks on the node $1, if the command $2 is the daemon of an mpiexec.
+_describe_ranks() {
+    # Each rank of a program for another MPI would be rank 0 of 1, and the job would succeed.
+    case $2 in
+    *hydra_pmi_proxy*) echo "export OMPI_MCA_pml=use-the-mpiexec-of-open-mpi" ;;
+    *[op]rted\ *) echo "export PMI_PORT='(use the mpiexec of MPICH):1'" ;;
+    *) return ;;
+    esac
+    [[ -z $SLURM_NODEID ]] || echo "export SLURM_NODEID=$1 SLURMD_NODENAME=${_hosts[$1]}"
+}
+
 # Sends the script $1 and then stdin, in the chunks of an HTTP request.
 _send_input() {
     local _chunk=$_state/chunk.$$ _size LC_ALL=C
@@ -115,6 +126,7 @@ _rsh() {
     # The processes on the other node get a stop signal there, and need this connection until they have exited.
     trap '' "${_stop_signals[@]}"
     _script=$(_print_changed_environment) || _fail "cannot read the initial environment of this node"
+    _script+=$'\n'$(_describe_ranks "$_node" "$*")
     _script+=$'\n'"mkdir -p ${PWD@Q} && cd ${PWD@Q} || exit 255"$'\n'$*
     [[ -z $TRIMAST_NODE_PREFIX ]] || _script=${_script//"$TRIMAST_NODE_PREFIX"/$_state/environment}
     _key=$(<"$TRIMAST_SECRETS/$_key_file") || _fail "cannot read the key of this job"

@@ -247,7 +247,7 @@ class LaunchPreparer:
         elif order.key.framework_id == JOBS and variables.get(CACHE_VARIABLE) == "":
             # Some programs would take this for the working directory, whose files are results.
             del variables[CACHE_VARIABLE]
-        if order.options.peers:
+        if order.options.peers and not is_node:
             hostfile = _create_file(f"{sandbox}/hostfile", user)
             hosts = (f"{split_peer(peer)[0]}\n" for peer in order.options.peers)
             Path(hostfile).write_text("".join(hosts), encoding="utf-8")

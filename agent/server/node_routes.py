@@ -195,6 +195,7 @@ async def _run_remotely(
     has_started = asyncio.Event()
 
     async def read_input() -> AsyncIterator[bytes]:
+        yield b"\n"  # aiohttp sends no headers before the body. The script ignores this line.
         await has_started.wait()  # A refused request must not use up the input.
         with suppress(OSError):
             async for data in request.content.iter_any():

@@ -141,6 +141,10 @@ def _is_environment(value: Any) -> bool:
     return isinstance(value, dict) and _is_list_of([*value, *value.values()], str)
 
 
+def _is_count(value: Any) -> bool:
+    return type(value) is int and value >= 1
+
+
 def _is_paths(value: Any) -> bool:
     paths = [value] if isinstance(value, str) else value
     return _is_list_of(paths, str) and all(paths)
@@ -164,6 +168,8 @@ _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "python_version": (lambda value: isinstance(value, str), "a string such as '3.12'"),
     "environment": (lambda value: isinstance(value, dict), "a mapping (for variables, use `env`)"),
     "provenance": (lambda value: isinstance(value, dict), "a mapping"),
+    "nodes": (_is_count, "a whole number, and at least 1"),
+    "ntasks": (_is_count, "a whole number, and at least 1"),
     "clean": (lambda value: isinstance(value, bool), "true or false"),
 }
 """A test and a description of the valid values of each field that clients use.

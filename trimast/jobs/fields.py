@@ -256,6 +256,11 @@ class _CommonFields(TypedDict, total=False):
     """Pace of the rolling updates of a service."""
     scale: ScaleFields | None
     """Scale a service with its CPU use. Example: `{"min": 2, "max": 20, "cpu": 0.6}`."""
+    nodes: int | None
+    """Number of machines. The command runs on the first; `srun` and `mpiexec` use all. Range: 1 to
+    200."""
+    ntasks: int | None
+    """Number of tasks on all `nodes`. Range: 1 to 1000000. Default: one per node."""
     files: str | Sequence[str] | None
     """Files and directories to upload into each sandbox."""
     exclude: str | Sequence[str] | None
@@ -278,11 +283,6 @@ class _CommonFields(TypedDict, total=False):
     clean: bool | None
     """Send only the variables of `env`, and run in the sandbox on a local cluster too. Default:
     `false`."""
-    nodes: int | None
-    """Number of machines, each with the resources of an instance. See `srun` and `mpiexec`. Range:
-    1 to 200."""
-    ntasks: int | None
-    """Number of processes that these two start. Range: 1 to 1000000. Default: one per node."""
 
 
 class JobFields(_CommonFields, total=False):

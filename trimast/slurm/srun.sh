@@ -257,7 +257,7 @@ _run_tasks() {
 
 # Runs the task for which an mpiexec has started this process.
 _run_mpi_task() {
-    local _position _rank=${OMPI_COMM_WORLD_RANK:-$PMI_RANK}
+    local _position _code _rank=${OMPI_COMM_WORLD_RANK:-$PMI_RANK}
     for _position in "${!_nodes[@]}"; do
         ((_nodes[_position] != _own_node)) || break
     done
@@ -267,6 +267,12 @@ _run_mpi_task() {
     # A program for the other MPI must fail.
     if [[ $OMPI_COMM_WORLD_RANK ]]; then _forbid_mpich; else _forbid_open_mpi; fi
     _run_task "$_rank"
+    _code=$?
+    # MPICH would wait forever for a rank that has failed before its MPI_Init.
+    if ((_code)) && [[ $PMI_FD ]]; then
+        (exec {PMI_FD}>&- && sleep 3 && _broadcast_signal KILL "task.$_step.") </dev/null &>/dev/null &
+    fi
+    return $_code
 }
 
 # Prints the commands with which another process gets what `_run_step` has decided.

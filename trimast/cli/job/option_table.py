@@ -448,6 +448,13 @@ JOB_OPTIONS: Final = (
         bounds=(0.05, 0.9),
     ),
     JobOption(
+        "--nodes",
+        "nodes",
+        "Number of machines. The command runs on the first; srun and mpiexec use all.",
+        kind="integer",
+        bounds=(1, 200),
+    ),
+    JobOption(
         "--file",
         "files",
         "Files and directories to upload into each sandbox. Can be repeated.",
@@ -505,12 +512,5 @@ JOB_OPTIONS: Final = (
         "clean",
         "Send only the variables of env, and run in the sandbox on a local cluster too.",
         kind="flag",
-    ),
-    JobOption(
-        "--nodes",
-        "nodes",
-        "Number of machines, each with the resources of an instance. See srun and mpiexec.",
-        kind="integer",
-        bounds=(1, 200),
     ),
 )

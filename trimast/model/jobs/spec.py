@@ -636,6 +636,13 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         ScaleSpec | None,
         doc("Scale a service with its CPU use.", example={"min": 2, "max": 20, "cpu": 0.6}),
     ] = None
+    nodes: Annotated[
+        Annotated[int, Meta(ge=1, le=GANG_MAX)] | None,
+        doc("Number of machines. The command runs on the first; `srun` and `mpiexec` use all."),
+    ] = None
+    ntasks: Annotated[
+        Count | None, doc("Number of tasks on all `nodes`.", unset="one per node", option=None)
+    ] = None
 
 
 class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
@@ -695,13 +702,3 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
         bool,
         doc("Send only the variables of `env`, and run in the sandbox on a local cluster too."),
     ] = False
-    nodes: Annotated[
-        Annotated[int, Meta(ge=1, le=GANG_MAX)] | None,
-        doc(
-            "Number of machines, each with the resources of an instance. See `srun` and `mpiexec`."
-        ),
-    ] = None
-    ntasks: Annotated[
-        Count | None,
-        doc("Number of processes that these two start.", unset="one per node", option=None),
-    ] = None
