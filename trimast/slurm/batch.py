@@ -16,6 +16,7 @@ from trimast.jobs.script_files import SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import (
     BATCH_ENTRY,
+    COUNT_MAX,
     SLURM_GRACE_S,
     SLURM_IDS,
     SLURM_REQUEUE,
@@ -284,7 +285,13 @@ def add_slurm_commands(job: JobRequest) -> JobRequest:
     """Return a job with `nodes` whose command has `srun` and the variables of Slurm."""
     if tuple(job.words[: len(BATCH_ENTRY)]) == BATCH_ENTRY or not job.words:
         return job
-    sizes = {name: job.verbatim.get(name) for name in ("nodes", "ntasks", "cpus", "gpus")}
+    given = {name: job.verbatim.get(name) for name in ("nodes", "ntasks", "cpus", "gpus")}
+    # The masters refuse the values that are left out here.
+    sizes = {
+        name: value
+        for name, value in given.items()
+        if isinstance(value, int | float) and 0 < value <= COUNT_MAX
+    }
     variables = {
         "TRIMAST_SLURM_RUNTIME": job.escape(_load_runtime()),
         "SLURM_SUBMIT_DIR": ".",

@@ -71,7 +71,6 @@ _TABLE: Final = {
             "N,nodes:",
             "`nodes`, the smallest of a range; submitit and Hydra start a gang",
             "nodes",
-            "--nodes",
         ),
         _Row("t,time:", "`time_limit`; a plain number means minutes", "time_limit"),
         _Row(

@@ -94,6 +94,10 @@ class Request:
         return self.find(*_TASK_OPTIONS) is not None or "ntasks" in self._explicit
 
     @property
+    def has_cpu_count(self) -> bool:
+        return self.find("cpus-per-task", "cpus-per-gpu", "mincpus") is not None
+
+    @property
     def _has_node_count(self) -> bool:
         return self.find("nodes") is not None or "nodes" in self._explicit
 
@@ -243,7 +247,6 @@ class Request:
             constraints=constraints,
         )
         if self._layout is Layout.NODES or (self._layout is Layout.SCRIPT and self.nodes > 1):
-            self._explicit.pop("nodes", None)
             self._set(nodes=self.nodes, ntasks=self.has_task_count and self.tasks)
         elif self.nodes * instances > 1:
             self._set(gang=True, max_per_agent=instances)
@@ -278,6 +281,8 @@ class Request:
 
     def _add_explicit_fields(self) -> None:
         for name, value in self._explicit.items():
+            if name in ("nodes", "ntasks") and self._layout in _WITH_NODES:
+                continue  # They are a part of the translation.
             translated = self.fields.get(name)
             if isinstance(translated, list):
                 self.fields[name] = [*translated, *value]

@@ -5,13 +5,17 @@ shell command of the user alice.
 """
 
 import json
+import os
 import shlex
+import shutil
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
+
+import pytest
 
 from tests.harness.clients.command import CommandResult
 from tests.harness.cluster.joined_cluster import TOKEN
@@ -21,6 +25,17 @@ from tests.incident.machines import Machine, Network
 RESOURCES: Final = "cpus:2;mem:4096;disk:500;gpus:2"
 AGENT: Final = "/var/lib/trimast/agent"
 WAIT_MAX_S: Final = 180.0
+SYSTEM_PATH: Final = "/usr/bin:/bin"
+
+needs_nodes: Final = pytest.mark.skipif(
+    os.geteuid() != 0 or not all(map(shutil.which, ("ip", "cc", "mpicc.mpich", "mpicc.openmpi"))),
+    reason="needs root, and make test-long",
+)
+
+
+def with_tools(prefix: Path) -> str:
+    """Return the options for a job that uses the programs of a virtual environment in place."""
+    return f"--project none --requirements none --env PATH={prefix}/bin:{SYSTEM_PATH}"
 
 
 class NodeCluster:
@@ -64,6 +79,12 @@ class NodeCluster:
         command = f"trimast logs {job}.0"
         assert eventually(lambda: text in self.run(command).out, WAIT_MAX_S)
         return self.read(command)
+
+    def find_agent(self, task_id: str) -> Machine:
+        """Return the machine that has the sandbox of a task."""
+        find = f"find {AGENT}/data -name {task_id}"
+        [agent] = [agent for agent in self.agents if agent.read(find)]
+        return agent
 
     def find_leader(self) -> Machine:
         leader = json.loads(self.masters[0].try_to_run("trimast status --json").out)["leader"]

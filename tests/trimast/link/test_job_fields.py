@@ -77,13 +77,15 @@ NEEDS_IMAGE: Final = {"args", "cwd", "volumes"}
 FOR_THE_LEADER: Final = {
     *("name", "count", "max_parallel", "retries", "final_exit_codes", "max_failed", "lost_after"),
     *("at_most_once", "priority", "role", "constraints", "strategy", "max_per_agent", "after"),
-    "shared",
+    *("shared", "nodes", "ntasks"),
     *("cron", "update", "scale", "outputs", "input_from", "results", "provenance", "checkpoint"),
 }
 KINDS_OF_JOBS: Final = {"gang", "service"}
 """These are not a part of the version of a service."""
-OPTIONS_OF_FIELDS: Final = sorted(set(ProcessOptions.__struct_fields__) - {"local_image_id"})
-"""No job field sets the id of a local image: an agent reports it."""
+OPTIONS_OF_FIELDS: Final = sorted(
+    set(ProcessOptions.__struct_fields__) - {"local_image_id", "node_tasks", "node_agents"}
+)
+"""An agent reports the id of a local image, and the leader describes the nodes of an attempt."""
 PREPARED_OPTIONS: Final = [option for option in OPTIONS_OF_FIELDS if option != "environment"]
 """An environment is provided later, together with the files of the task."""
 

@@ -35,7 +35,7 @@ from trimast.cli.job.task_input import (
     terminal_size,
 )
 from trimast.jobs.api import JobApi
-from trimast.jobs.description import new_name
+from trimast.jobs.description import BadDescription, check_client_fields, new_name
 from trimast.jobs.environments.sources import choose_for_command, sends_local_code
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_news
@@ -48,7 +48,7 @@ from trimast.net.client.responses import AgentRow, JobRow, Submission
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import ConnectionPool
 from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_file, read_stream
-from trimast.slurm.request import Layout, Request, choose_layout, format_warning
+from trimast.slurm.request import ListAgents, Request, choose_layout, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
@@ -187,7 +187,13 @@ def submit(
             job = parse_job(fields, is_local=masters.is_local)
         _note_sandboxed_output(job, str(fields.get("output") or ""))
     else:
-        prepared = _prepare(fields, options, masters, is_interactive=False)
+        prepared = _prepare(
+            fields,
+            options,
+            is_local=masters.is_local,
+            is_interactive=False,
+            list_agents=partial(_list_agent_sizes, masters),
+        )
         job = prepared.job
         waits |= prepared.waits and "cron" not in fields
         if each_line is not None and not mentions_item(job):
@@ -289,7 +295,12 @@ def _read_job_lines(
 
 
 def _prepare(
-    fields: Mapping[str, Any], options: Mapping[str, Any], masters: Masters, *, is_interactive: bool
+    fields: Mapping[str, Any],
+    options: Mapping[str, Any],
+    *,
+    is_local: bool,
+    is_interactive: bool,
+    list_agents: ListAgents = list,
 ) -> PreparedJob:
     """Apply `prepare_job`, and print its warnings."""
     explicit = dict(fields)
@@ -299,9 +310,9 @@ def _prepare(
         prepared = prepare_job(
             explicit,
             options[SLURM_TERMS],
-            is_local=masters.is_local,
+            is_local=is_local,
             is_interactive=is_interactive,
-            list_agents=partial(_list_agent_sizes, masters),
+            list_agents=list_agents,
         )
         unused = describe_unused_parameters(parse_job(fields))
     except ValueError as error:
@@ -420,17 +431,17 @@ def _apply_options(
     if any(term.option.name in ("mem-per-cpu", "mincpus") for term in terms):
         # These options depend on the number of CPUs, which may be in the file.
         terms += read_keyword("cpus-per-task", fields.get("cpus"), f"{path}: cpus")
+    counts = {name: fields[name] for name in ("nodes", "ntasks") if name in fields}
     try:
-        sizes = {name: fields.get(name) for name in ("nodes", "ntasks", "cpus")}
-        layout = choose_layout(terms, sizes | explicit)
-        if layout is Layout.NODES:
-            explicit = sizes | explicit
-        request = Request(terms, explicit, layout)
-    except Untranslatable as error:
+        check_client_fields(counts)
+        request = Request(terms, counts | explicit, choose_layout(terms, counts | explicit))
+    except (BadDescription, Untranslatable) as error:
         raise InvalidUsage(str(error)) from None
     _warn_about_slurm(request.warnings)
     overrides = request.fields
     overrides.pop("command")
+    if "cpus" in fields and "cpus" not in explicit and not request.has_cpu_count:
+        overrides.pop("cpus", None)  # It is only the default of one CPU per task.
     if not options.get("name"):
         if "name" in fields:
             overrides["name"] = fields["name"]
@@ -482,7 +493,10 @@ def run(
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(target, waits=True)
-    job = _prepare(fields, options, masters, is_interactive=True).job
+    list_agents = partial(_list_agent_sizes, masters)
+    job = _prepare(
+        fields, options, is_local=masters.is_local, is_interactive=True, list_agents=list_agents
+    ).job
     job, task_input = _connect_input(job, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
     if fetches and job.is_array:
         raise InvalidUsage("--fetch needs a single instance; for an array, use `trimast job fetch`")

@@ -46,6 +46,7 @@ def describe_rank(rendezvous: Mapping[str, str], number: int, count: int) -> dic
         "PMI_PORT": f"{remedy}:1",
         "OMPI_MCA_ess_singleton_server": f"file:{remedy}",
         "PMIX_NAMESPACE": "use-mpiexec",
+        "MPIR_CVAR_PMI_VERSION": "1",  # Otherwise MPICH takes the previous variable for PMIx.
     }
 
 
