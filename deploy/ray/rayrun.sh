@@ -16,6 +16,7 @@ fail() {
 
 [ $# -gt 0 ] || fail "name a program, as in: sh rayrun.sh python3 train.py"
 [ -n "${TRIMAST_PEERS:-}" ] || fail "this is not a gang; submit the job with --gang"
+unset RANK LOCAL_RANK WORLD_SIZE # Ray's workers are not the ranks of one program.
 [ -n "${PORT7:-}" ] || fail "a node needs 8 ports; submit the job with --ports 8"
 [ "$TRIMAST_MEMORY_MIB" -ge 1024 ] || fail "a node needs at least --memory 1G, not $TRIMAST_MEMORY_MIB MiB"
 # The instances share no secret that they could derive a token from, and the network is not a safe way to send one.

@@ -1,12 +1,14 @@
 """Jobs with `nodes`, on two agents with their own networks and disks, in a cluster with TLS."""
 
 import json
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.harness.cluster.local_cluster import StartCluster, trimast
 from tests.harness.cluster.node_cluster import (
     AGENT,
     NodeCluster,
@@ -159,7 +161,8 @@ def test_tasks_get_their_ranks_their_gpus_and_all_input(cluster: NodeCluster) ->
 
 
 def test_steps_take_the_nodes_that_are_free(cluster: NodeCluster) -> None:
-    meet = "touch /mnt/$SLURM_JOB_ID.$SLURM_STEP_ID; until [ -e /mnt/$SLURM_JOB_ID.$((1 - SLURM_STEP_ID)) ]"
+    mark = "/mnt/$SLURM_JOB_ID"
+    meet = f"touch {mark}.$SLURM_STEP_ID; until [ -e {mark}.$((1 - SLURM_STEP_ID)) ]"
     step = f"srun -N1 -n1 -c2 sh -c '{meet}; do sleep 0.1; done; hostname'"
     assert run_script(cluster, f"{step} & {step}; wait") == ["agent-2", "agent-3"]
     last = 'srun -n1 -w "$(scontrol show hostnames | tail -n1)" hostname'
@@ -219,9 +222,7 @@ def test_only_the_attempt_itself_can_run_commands_in_its_instances(cluster: Node
     assert "denied" in cluster.run(f"{run} 'srun cat {path}'", "bob").err
 
     def post(machine: Machine, identity: str, task: str, given_key: str) -> str:
-        certificate = (
-            f"--cert {identity}/certificate.pem --key {identity}/key.pem" if identity else ""
-        )
+        certificate = f"--cert {identity}/cert.pem --key {identity}/key.pem" if identity else ""
         headers = f"-H 'Trimast-Task: {task}' -H 'Trimast-Node-Key: {given_key}'"
         url = f"https://{callee.address}:5051/nodes/run"
         curl = f"curl -ks -o /dev/null -w '%{{http_code}}' {certificate} {headers} -d x {url}"
@@ -271,7 +272,8 @@ def test_a_job_survives_its_leader_and_restarts_after_the_loss_of_a_node() -> No
 
 
 def test_the_restart_of_an_agent_restarts_the_job(cluster: NodeCluster) -> None:
-    command = "srun sh -c 'echo up $TRIMAST_ATTEMPT $SLURM_PROCID; sleep $((TRIMAST_ATTEMPT ? 0 : 3600))'; true"
+    task = "echo up $TRIMAST_ATTEMPT $SLURM_PROCID; sleep $((TRIMAST_ATTEMPT ? 0 : 3600))"
+    command = f"srun sh -c '{task}'; true"
     cluster.write(
         "job.toml", f'name = "again"\nnodes = 2\nrequirements = "none"\ncommand = "{command}"'
     )
@@ -280,3 +282,15 @@ def test_the_restart_of_an_agent_restarts_the_job(cluster: NodeCluster) -> None:
     [pid] = cluster.agents[1].read("pgrep -f 'm trimast[.]agent --config'").split()
     cluster.agents[1].read(f"kill -KILL {pid}; tail --pid={pid} -f /dev/null; trimast start")
     assert "up 1 1" in cluster.read("trimast job wait again >&2; trimast logs again")
+
+
+@pytest.mark.skipif(not os.access("/sys/fs/cgroup", os.W_OK), reason="needs cgroups")
+def test_a_rank_has_the_memory_limit_of_its_own_node(start_cluster: StartCluster) -> None:
+    local = start_cluster(masters=1, agents=2, resources="cpus:2;mem:2048")
+    fill = "import os, time; data = b'x' * (int(os.environ['PMI_RANK']) * {} + 150 << 20)"
+    run = ("run", "--nodes", "2", "--memory", "250M", "--", f"{MPICH}/bin/mpiexec", sys.executable)
+    fitting = trimast(local, *run, "-c", f"{fill.format(0)}; time.sleep(2)")
+    assert fitting.returncode == 0, fitting.stderr
+    exceeding = trimast(local, *run, "-c", f"{fill.format(400)}; time.sleep(3600)")
+    assert exceeding.returncode != 0
+    assert "memory" in exceeding.stderr

@@ -47,6 +47,10 @@ def prepare(directive: str, options: str = "", *, is_local: bool = True) -> Prep
         ("--gres=gpu:a100:4,fpga", "--gpus 0", {"gpus": 0, "resources": {"fpga": 1}}),
         ("--gres=gpu:a100:4", "--gpus 0.25", {"gpus": 0.25}),
         ("-a 1-9 -d singleton", "-a 3 --after x", {"array": "3", "after": ["x"]}),
+        ("--nodes=2", "", {"nodes": 2}),
+        ("-N2 -G4", "--nodes 4", {"nodes": 4, "gpus": 1}),
+        ("-N4 -n2", "", {"nodes": 2, "ntasks": 2}),
+        ("-n8 --ntasks-per-node=4 -c2", "", {"nodes": 2, "ntasks": 8, "cpus": 8}),
         ("--tmp=5", "--resources fpga:1", {"resources": "disk:5;fpga:1"}),
     ],
 )
@@ -62,8 +66,7 @@ def test_directives_become_fields_unless_the_command_line_overrides_them(
 @pytest.mark.parametrize(
     ("directive", "reason"),
     [
-        ("--nodes=2", "needs 2 nodes"),
-        ("-n8 --ntasks-per-node=4", "needs 2 nodes"),
+        ("-N2 --no-requeue", "always starts again"),
         ("--exclusive", "whole machine"),
         ("--memory=4G", "not a known option"),
         ("--cpus=2", "ambiguous"),
@@ -93,12 +96,10 @@ def test_a_refusal_names_the_line(directive: str, reason: str) -> None:
         prepare(directive)
 
 
-@pytest.mark.parametrize(
-    "lines", ["-n2\nsrun --mpi=pmix a", "-c2\n  time srun -n2 \\\n --mpi pmix a"]
-)
-def test_an_mpi_step_is_refused_at_the_submission(lines: str) -> None:
-    with pytest.raises(InvalidUsage, match=r"^job\.sh:4: srun --mpi=pmix: .* mpiexec -n 2"):
-        prepare(lines)
+def test_a_script_learns_how_its_tasks_are_distributed() -> None:
+    variables = prepare("-N3 -n7 -c2 --gpus-per-task=1").job.env
+    names = ("NTASKS", "TASKS_PER_NODE", "JOB_CPUS_PER_NODE", "GPUS_ON_NODE")
+    assert [variables[f"SLURM_{name}"] for name in names] == ["7", "3,2(x2)", "6(x3)", "3"]
 
 
 def test_all_that_is_harmless_is_one_warning(capsys: pytest.CaptureFixture[str]) -> None:

@@ -47,8 +47,6 @@ def test_options_of_slurm_become_fields(given: str, fields: dict[str, Any]) -> N
 @pytest.mark.parametrize(
     ("given", "remedy"),
     [
-        ("-n 4", "--count"),
-        ("--nodes=2", "--max-per-agent"),
         ("-p 80:80", "--publish"),
         ("--signal USR1", "--kill-signal"),
     ],
