@@ -5,14 +5,16 @@ only initializes MPI, so its duration is that of its start.
 """
 
 import argparse
+import sys
+from pathlib import Path
 from statistics import median
 from typing import Final
 
-from tests.harness.cluster.node_cluster import start_node_cluster
+from tests.harness.cluster.node_cluster import start_node_cluster, with_tools
 
 PROGRAM: Final = "#include <mpi.h>\nint main(void) { MPI_Init(0, 0); return MPI_Finalize(); }\n"
 SCRIPT: Final = """#!/bin/bash -e
-mpicc.{mpi} empty.c -o empty
+{compiler} empty.c -o empty
 sbcast empty empty
 TIMEFORMAT=%R
 for _ in $(seq {rounds}); do {{ time {launcher} -n 2 ./empty; }} 2>&1; done
@@ -26,17 +28,20 @@ def main() -> None:
     with start_node_cluster() as cluster:
         cluster.write("empty.c", PROGRAM)
 
-        def measure_s(mpi: str, launcher: str, nodes: int) -> float:
-            cluster.write("job.sh", SCRIPT.format(mpi=mpi, launcher=launcher, rounds=rounds))
-            options = f"--nodes {nodes} --ntasks 2 --requirements none --file empty.c"
+        def measure_s(compiler: str, launcher: str, nodes: int) -> float:
+            cluster.write(
+                "job.sh", SCRIPT.format(compiler=compiler, launcher=launcher, rounds=rounds)
+            )
+            options = f"--nodes {nodes} --ntasks 2 --file empty.c {with_tools(Path(sys.prefix))}"
             output = cluster.read(f"trimast run {options} job.sh")
             return median(map(float, output.split()))
 
-        for mpi in ("mpich", "openmpi"):
-            local_s = measure_s(mpi, f"mpiexec.{mpi}", nodes=1)
+        for mpi, suffix in (("MPICH", ""), ("Open MPI", ".openmpi")):
+            compiler = f"mpicc{suffix}"
+            local_s = measure_s(compiler, f"mpiexec{suffix}", nodes=1)
             print(f"{mpi}, mpiexec on one node: {local_s:.2f} s")
-            for launcher in (f"mpiexec.{mpi}", "srun"):
-                delay_s = measure_s(mpi, launcher, nodes=2) - local_s
+            for launcher in (f"mpiexec{suffix}", "srun"):
+                delay_s = measure_s(compiler, launcher, nodes=2) - local_s
                 print(f"{mpi}, {launcher} on two nodes: {delay_s:.2f} s later")
 
 

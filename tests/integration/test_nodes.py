@@ -95,14 +95,14 @@ def test_ranks_form_one_world_and_have_the_gpus_of_their_nodes(
     ]
 
 
-@pytest.mark.parametrize("mpi", ["mpich", "openmpi"])
-@pytest.mark.parametrize("launcher", ["mpiexec.{}", "srun --mpi=pmi2", "srun", "srun -N1 -n2 -r1"])
+@pytest.mark.parametrize("suffix", ["", ".openmpi"], ids=["mpich", "openmpi-of-debian"])
+@pytest.mark.parametrize("launcher", ["mpiexec{}", "srun --mpi=pmi2", "srun", "srun -N1 -n2 -r1"])
 def test_a_script_compiles_a_program_and_broadcasts_it(
-    cluster: NodeCluster, mpi: str, launcher: str
+    cluster: NodeCluster, suffix: str, launcher: str
 ) -> None:
-    body = f"mpicc.{mpi} sum.c -o sum; sbcast sum /tmp/sum; {launcher.format(mpi)} /tmp/sum"
+    body = f"mpicc{suffix} sum.c -o sum; sbcast sum /tmp/sum; {launcher.format(suffix)} /tmp/sum"
     expected = ["0 1", "1 1"] if "-n2" in launcher else ["0 6", "1 6", "2 6", "3 6"]
-    assert run_script(cluster, body) == expected
+    assert run_script(cluster, body, with_tools(MPICH)) == expected
 
 
 @pytest.mark.parametrize(

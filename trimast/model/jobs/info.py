@@ -477,7 +477,8 @@ def _describe_world(
         return []
     variables = describe_rendezvous(job.name, attempt, first_peer)
     if not job.policy.has_nodes:
-        variables |= describe_rank(variables, number, job.count)
+        rendezvous = {name: job_variables.get(name, value) for name, value in variables.items()}
+        variables |= describe_rank(rendezvous, number, job.count)
         if job.run.template.resources.scalar_milli("gpus") <= 1000:
             # With this variable, Lightning would start no process for its further GPUs.
             variables["LOCAL_RANK"] = "0"
