@@ -306,6 +306,9 @@ class ExecProcesses:
         if process is not None:
             _signal(process, signal_number)
 
+    def list_pids(self, launch: LaunchId) -> list[int]:
+        return [process.pid for process in self._running.values() if process.launch == launch]
+
     def kill_for_launch(self, launch: LaunchId) -> None:
         """Kill the exec processes of a task that has exited."""
         for process in self._running.values():

@@ -62,6 +62,7 @@ class Launcher:
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
+        self._supervisor.list_commands = self._execs.list_pids
         self._disk = DiskMonitor(journal, self._send)
         self._leases = Leases(journal, self._supervisor)
         self._agent: AgentConnection | None = None

@@ -39,6 +39,7 @@ from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.processes import (
     has_in_environment,
     kill_remaining_members,
+    list_tree,
     open_if_same,
     process_facts,
     signal_group,
@@ -80,6 +81,8 @@ class Supervisor:
         self._starter = Starter(journal, cgroups)
         self.can_mount = self._starter.can_mount
         self.can_mount_sandbox = self._starter.can_mount_sandbox
+        self.list_commands: Callable[[LaunchId], list[int]] = lambda _launch: []
+        """Returns the pids of the commands that run inside a task."""
         self._slots = self._starter.slots
         self._orphans = Orphans(journal.directory)
         self._exiting: list[Launch] = []
@@ -205,7 +208,11 @@ class Supervisor:
     def _begin_stop(self, launch: Launch, order: SignalTask) -> None:
         if launch.name in self._stops:
             return  # A restarted agent repeats its order, and a second signal could abort a save.
-        pids = self._cgroups.list_processes(launch)
+        pids = list(self._cgroups.list_processes(launch))
+        if not launch.cgroup:  # The ranks that another node has started must save their work too.
+            pids += (
+                pid for command in self.list_commands(launch.name) for pid in list_tree(command)
+            )
         self._stops[launch.name] = Stop(pids, order.number, spares_workers=order.spares_workers)
         if launch.is_paused:
             self._cgroups.pause(launch, paused=False)

@@ -43,7 +43,7 @@ _export_node_variables() {
 _start() {
     local _tasks _node
     _export_node_variables
-    mkdir "$_state" && mkfifo "$_state/events" || exit
+    mkdir "$_state" "$_state/names" && mkfifo "$_state/events" || exit
     [[ -z $_prefix ]] || ln -s "$_prefix" "$_state/environment" || exit
     printf '#!/bin/bash\n%s\n' "$TRIMAST_NODE_RUNTIME" >"$_state/trimast-rsh" || exit
     chmod +x "$_state/trimast-rsh" && ln -s trimast-rsh "$_state/trimast-node" || exit
@@ -58,8 +58,9 @@ _start() {
 
 # trimast-rsh NODE COMMAND...
 #
-# As with ssh, a shell on the node runs the words, and the exit code is 255 if the connection fails. NODE is an address
-# or a number. The command gets this directory, and the node's own environment with the changes that were made here.
+# As with ssh, a shell on the node runs the words, and the exit code is 255 if the connection fails. NODE is an address,
+# a number, or on the first node a host name. The command gets this directory, and the node's own environment with the
+# changes that were made here.
 
 _print_changed_environment() {
     local _entry _name _pid
@@ -121,6 +122,7 @@ _rsh() {
     for _number in "${!_hosts[@]}"; do
         if [[ -z $_node && ($1 == "$_number" || $1 == "${_hosts[_number]}") ]]; then _node=$_number; fi
     done
+    [[ $_node || ! -f $_state/names/${1%%.*} ]] || _node=$(<"$_state/names/${1%%.*}")
     [[ $_node ]] || _fail "$1 is not a node of this job, which has $TRIMAST_NODE_HOSTS"
     shift
     # The processes on the other node get a stop signal there, and need this connection until they have exited.
@@ -165,7 +167,7 @@ _watch() {
     trap '' "${_stop_signals[@]}"
     exec 3>"$_state/events"
     echo watched >&3
-    echo ready
+    echo "ready ${HOSTNAME%%.*}"
     read -r _request || return
     echo left
     [[ $_request != release ]] || echo released >&3
@@ -188,9 +190,10 @@ _hold() {
 
 # Turns the output of the `_watch` on the node $1 into events.
 _report_watch() {
-    local _event
+    local _event _name
     trap '' "${_stop_signals[@]}"
-    while read -r _event; do
+    while read -r _event _name; do
+        [[ -z $_name || -e $_state/names/$_name ]] || echo "$1" >"$_state/names/$_name"
         echo "$_event $1"
         [[ $_event != left ]] || return
     done
@@ -235,6 +238,7 @@ _lead() {
     trap '_is_stopping=1' "${_stop_signals[@]}"
     trap : PIPE
     exec {_events}<>"$_state/events"
+    echo 0 >"$_state/names/${HOSTNAME%%.*}"
     for ((_node = 1; _node < ${#_hosts[@]}; _node++)); do
         exec {_watch}> >(trap '' "${_stop_signals[@]}" && "$TRIMAST_RSH" $_node _watch | _report_watch $_node >&"$_events")
         _watches+=("$_watch")

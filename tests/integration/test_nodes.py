@@ -109,8 +109,8 @@ def test_a_script_compiles_a_program_and_broadcasts_it(
     ("body", "remedy"),
     [
         ("mpicc.mpich sum.c -o a; srun ./a", "with sbcast"),
-        ("mpicc.mpich sum.c -o a; sbcast a a; srun sh -c ./a", "use srun --mpi=pmix"),
-        ("mpicc.openmpi sum.c -o a; sbcast a a; srun sh -c ./a", "use-srun-mpi-pmix"),
+        ("mpicc.mpich sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "use srun --mpi=pmix"),
+        ("mpicc.openmpi sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "use-srun-mpi-pmix"),
         ("mpicc.mpich sum.c -o a; sbcast a a; mpiexec.openmpi ./a", "mpiexec of MPICH"),
         ("mpicc.openmpi sum.c -o a; sbcast a a; mpiexec.mpich ./a", "mpiexec-of-open-mpi"),
         ("srun -N3 true || true", "needs 3 of the job's nodes"),
@@ -126,14 +126,14 @@ def test_a_step_that_cannot_be_one_world_fails_with_the_remedy(
     assert remedy in result.err + result.out
 
 
-@pytest.mark.parametrize(("mpi", "remedy"), [(MPICH, "with --nodes"), (OPEN_MPI, "mpirun")])
+@pytest.mark.parametrize("mpi", [MPICH, OPEN_MPI], ids=["mpich", "openmpi"])
 def test_the_instances_of_a_gang_do_not_run_as_independent_copies(
-    cluster: NodeCluster, mpi: Path, remedy: str
+    cluster: NodeCluster, mpi: Path
 ) -> None:
     run = f"trimast run --count 2 --gang --file sum.py --gpus 1 {with_tools(mpi)} --"
     result = cluster.run(f"{run} python sum.py")
     assert result.code != 0
-    assert remedy in result.err
+    assert "with --nodes" in result.err
     own_worlds = cluster.read(f"{run} mpiexec -n 2 python sum.py").splitlines()
     assert sorted(line[:5] for line in own_worlds) == ["0 2 3", "0 2 3", "1 2 3", "1 2 3"]
 
@@ -167,6 +167,11 @@ def test_steps_take_the_nodes_that_are_free(cluster: NodeCluster) -> None:
     assert run_script(cluster, f"{step} & {step}; wait") == ["agent-2", "agent-3"]
     last = 'srun -n1 -w "$(scontrol show hostnames | tail -n1)" hostname'
     assert run_script(cluster, last) == ["agent-3"]
+
+
+def test_a_script_can_name_nodes_as_they_call_themselves(cluster: NodeCluster) -> None:
+    body = "srun -n1 -w agent-3 hostname >hosts; mpiexec.openmpi -n 1 -machinefile hosts hostname"
+    assert run_script(cluster, body) == ["agent-3"]
 
 
 def test_the_failure_of_a_task_ends_its_step_on_all_nodes(cluster: NodeCluster) -> None:

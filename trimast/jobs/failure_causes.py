@@ -8,6 +8,8 @@ from trimast.net.client.responses import AttemptRow, InstanceRow
 
 _COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""
+_MPI_START_ERRORS: Final = ("before MPI_INIT completed", "MPIR_pmi_init")
+"""Parts of the errors of Open MPI and MPICH for a program without a process manager."""
 
 
 class FailureCause(Enum):
@@ -16,6 +18,7 @@ class FailureCause(Enum):
     BUILD = auto()
     """Its environment cannot be built. The sandbox has the log of the build."""
     HEALTH_CHECK = auto()
+    MPI_START = auto()
     OUTPUT_FILE = auto()
     PROGRAM_MISSING = auto()
     OTHER = auto()
@@ -29,6 +32,9 @@ _START_CAUSES: Final[dict[str, FailureCause]] = {
 REMEDIES: Final = {
     FailureCause.HEALTH_CHECK: (
         "check the path in --health, or allow more time with the job's field `health`"
+    ),
+    FailureCause.MPI_START: (
+        "MPI has not started; submit with --nodes, and use srun or the mpiexec of the program's MPI"
     ),
     FailureCause.OUTPUT_FILE: "the task's user must be allowed to write the file on the agent",
     FailureCause.PROGRAM_MISSING: (
@@ -52,4 +58,6 @@ def classify_failure(
 
 def classify_row(row: AttemptRow | InstanceRow) -> FailureCause:
     """Return the cause of the failure of an attempt, or of the attempt that decides an instance."""
+    if any(text in row["last_error_line"] for text in _MPI_START_ERRORS):
+        return FailureCause.MPI_START
     return classify_failure(row["reason"], row["exit_code"], row["start_error"])

@@ -58,9 +58,22 @@ _parse_step_options() {
     _command=("${@:2}")
 }
 
+# Prints a list of nodes with their addresses in the place of what `hostname` calls them.
+_resolve_hosts() {
+    local _host _file _resolved=()
+    for _host in ${1//,/ }; do
+        _file=$TRIMAST_NODE_STATE/names/${_host%%.*}
+        if [[ $TRIMAST_NODE_STATE && -f $_file ]]; then _host=${_hosts[$(<"$_file")]}; fi
+        _resolved+=("$_host")
+    done
+    _join "${_resolved[@]}"
+}
+
 # Puts the numbers of the nodes that the step may use into `_candidates`.
 _list_candidates() {
     local _host _node
+    _included=$(_resolve_hosts "$_included")
+    _excluded=$(_resolve_hosts "$_excluded")
     for _host in ${_included//,/ }; do
         [[ " ${_hosts[*]} " == *" $_host "* ]] || _refuse "$_host is not a node of the job"
     done
