@@ -117,7 +117,10 @@ _receive_output() {
 }
 
 _rsh() {
-    local _node _number _key _script _agent _sender _code _host=${TRIMAST_NODE_AGENT%:*}
+    local _number _key _script _agent _sender _code _host=${TRIMAST_NODE_AGENT%:*}
+    _node=
+    # MPICH would wait forever for a proxy that cannot start.
+    [[ $* != *hydra_pmi_proxy* ]] || trap '(($? != 127)) && [[ $_node ]] || kill -KILL $PPID' EXIT
     while [[ $1 == -* ]]; do shift; done
     for _number in "${!_hosts[@]}"; do
         if [[ -z $_node && ($1 == "$_number" || $1 == "${_hosts[_number]}") ]]; then _node=$_number; fi
@@ -162,6 +165,12 @@ _serve() {
 #
 # The first node keeps a `_watch` running on each other node. Its end is how either side learns that the other is gone.
 
+# Only the agent signals this process, and then all agents do. So srun need not pass the signal on to other nodes.
+_note_stop() {
+    _is_stopping=1
+    : >"$_state/stopping"
+}
+
 _watch() {
     local _request
     trap '' "${_stop_signals[@]}"
@@ -176,7 +185,7 @@ _watch() {
 # Keeps an instance alive while the first node uses it. Unless the command succeeds, the leader stops the instance.
 _hold() {
     local _event _events _is_stopping=
-    trap '_is_stopping=1' "${_stop_signals[@]}"
+    trap _note_stop "${_stop_signals[@]}"
     # An open for writing too does not block, and a signal does not end a `read` without a timeout.
     exec {_events}<>"$_state/events"
     until [[ $_is_stopping ]] || read -rt 0.2 -u "$_events" _event; do :; done
@@ -235,7 +244,7 @@ _run_command() {
 
 _lead() {
     local _events _watches=() _watch _node _value _code _request=release _is_stopping=
-    trap '_is_stopping=1' "${_stop_signals[@]}"
+    trap _note_stop "${_stop_signals[@]}"
     trap : PIPE
     exec {_events}<>"$_state/events"
     echo 0 >"$_state/names/${HOSTNAME%%.*}"
@@ -250,7 +259,11 @@ _lead() {
     _code=$_value
     rm "$_state/command"
     # Only a node that responds now has not died during the command, whose exit code would then mean nothing.
-    ((_code == 0)) || _request=stay
+    if ((_code)); then
+        _request=stay
+        # The cause may be that another node has reached its memory limit, which its agent notices a moment later.
+        [[ $_is_stopping ]] || sleep 1
+    fi
     for _watch in "${_watches[@]}"; do echo $_request >&"$_watch"; done 2>/dev/null
     _await left ${#_watches[@]} || _give_up $_lost_code
     exit "$_code"

@@ -113,6 +113,7 @@ def test_a_script_compiles_a_program_and_broadcasts_it(
         ("mpicc.openmpi sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "use-srun-mpi-pmix"),
         ("mpicc.mpich sum.c -o a; sbcast a a; mpiexec.openmpi ./a", "mpiexec of MPICH"),
         ("mpicc.openmpi sum.c -o a; sbcast a a; mpiexec.mpich ./a", "mpiexec-of-open-mpi"),
+        ("mpiexec.mpich -hosts nowhere true", "nowhere is not a node of this job"),
         ("srun -N3 true || true", "needs 3 of the job's nodes"),
         ("srun -r1 -n1 sbatch job.sh || true", "is not available in a job"),
     ],
@@ -183,6 +184,13 @@ def test_the_failure_of_a_task_ends_its_step_on_all_nodes(cluster: NodeCluster) 
         ).code
         == 5
     )
+
+
+def test_a_signal_for_srun_reaches_the_tasks_on_all_nodes(cluster: NodeCluster) -> None:
+    task = 'trap "hostname; exit" TERM; touch /mnt/ready.$SLURM_PROCID; sleep 3600 & wait'
+    wait = "until [ -e /mnt/ready.0 -a -e /mnt/ready.1 ]; do sleep 0.1; done"
+    body = f"set -m; srun -n2 sh -c '{task}' & set +m; {wait}; kill -- -$!; wait"
+    assert run_script(cluster, body) == ["agent-2", "agent-3"]
 
 
 def test_job_files_and_python_have_nodes(cluster: NodeCluster) -> None:
@@ -256,10 +264,8 @@ def test_a_job_survives_its_leader_and_restarts_after_the_loss_of_a_node() -> No
     with start_node_cluster(masters=3, agents=3) as cluster:
         cluster.write("counter.py", COUNTER)
         wait = "until [ -e /mnt/again ]; do sleep 0.1; done"
-        cluster.write(
-            "job.sh",
-            f"#!/bin/bash\n#SBATCH -N2\n(\n{wait}; srun echo step) &\nsrun python counter.py\n",
-        )
+        body = f"({wait}; srun --overlap echo step) & srun python counter.py"
+        cluster.write("job.sh", f"#!/bin/bash\n#SBATCH -N2\n{body}\n")
         options = f"--file counter.py --checkpoint ckpt --lost-after 40s {with_tools(MPICH)}"
         cluster.read(f"trimast submit --name train --cpus 2 {options} job.sh")
         cluster.wait_for_output("train", "began at 0 with 2")

@@ -369,7 +369,8 @@ _join() {
 # The process `_witness` shows that, by dying of it.
 _forward_signal() {
     sleep 0.2
-    if kill -0 "$_witness" 2>/dev/null; then _broadcast_signal "$1" "task.$_step."; fi
+    if kill -0 "$_witness" 2>/dev/null; then _send_signal "$1" "task.$_step."; fi
+    [[ -e $TRIMAST_NODE_STATE/stopping ]] || _run_on_others _run_on srun _send_signal "$1" "task.$_step."
 }
 
 _export_step_size() {

@@ -498,8 +498,8 @@ def run(
         fields, options, is_local=masters.is_local, is_interactive=True, list_agents=list_agents
     ).job
     job, task_input = _connect_input(job, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
-    if fetches and job.is_array:
-        raise InvalidUsage("--fetch needs a single instance; for an array, use `trimast job fetch`")
+    if fetches and (job.is_array or job.verbatim.get("nodes", 1) > 1):
+        raise InvalidUsage("--fetch needs a single instance; for several, use `trimast job fetch`")
     if options["name"]:  # Each run is a separate job, even under the same name.
         job = job.with_fields(name=new_name([options["name"]]))
     if is_dry_run:
