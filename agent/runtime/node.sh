@@ -81,7 +81,7 @@ _print_changed_environment() {
 _describe_ranks() {
     # Each rank of a program for another MPI would be rank 0 of 1, and the job would succeed.
     case $2 in
-    *hydra_pmi_proxy*) echo "export OMPI_MCA_pml=use-the-mpiexec-of-open-mpi" ;;
+    *hydra_pmi_proxy*) echo export OMPI_MCA_{pml=,ess_singleton_server=file:}use-the-mpiexec-of-open-mpi ;;
     *[op]rted\ *) echo "export PMI_PORT='(use the mpiexec of MPICH):1'" ;;
     *) return ;;
     esac

@@ -11,6 +11,7 @@ import pytest
 from tests.harness.cluster.local_cluster import StartCluster, trimast
 from tests.harness.cluster.node_cluster import (
     AGENT,
+    WAIT_MAX_S,
     NodeCluster,
     needs_nodes,
     start_node_cluster,
@@ -110,7 +111,7 @@ def test_a_script_compiles_a_program_and_broadcasts_it(
     [
         ("mpicc.mpich sum.c -o a; srun ./a", "with sbcast"),
         ("mpicc.mpich sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "use srun --mpi=pmix"),
-        ("mpicc.openmpi sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "use-srun-mpi-pmix"),
+        ("mpicc.openmpi sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "MPI has not started"),
         ("mpicc.mpich sum.c -o a; sbcast a a; mpiexec.openmpi ./a", "mpiexec of MPICH"),
         ("mpicc.openmpi sum.c -o a; sbcast a a; mpiexec.mpich ./a", "mpiexec-of-open-mpi"),
         ("mpiexec.mpich -hosts nowhere true", "nowhere is not a node of this job"),
@@ -276,6 +277,8 @@ def test_a_job_survives_its_leader_and_restarts_after_the_loss_of_a_node() -> No
         assert "train.0.1" not in list_attempts(cluster, "train")
 
         first, second = (cluster.find_agent(f"train.{number}.0") for number in range(2))
+        show = "trimast job show train"
+        assert eventually(lambda: cluster.read(show).count("on 2 agents") == 2, WAIT_MAX_S)
         second.power_off()
         cluster.wait_for_output("train", "began at 7 with 2")
         assert len(first.read("pgrep -f '^python counter.py'").split()) <= 1

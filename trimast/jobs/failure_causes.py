@@ -34,7 +34,8 @@ REMEDIES: Final = {
         "check the path in --health, or allow more time with the job's field `health`"
     ),
     FailureCause.MPI_START: (
-        "MPI has not started; submit with --nodes, and use srun or the mpiexec of the program's MPI"
+        "MPI has not started; submit with --nodes, and use srun --mpi=pmix or the mpiexec of the"
+        " program's own MPI"
     ),
     FailureCause.OUTPUT_FILE: "the task's user must be allowed to write the file on the agent",
     FailureCause.PROGRAM_MISSING: (
