@@ -229,6 +229,8 @@ async def _forward_output(lines: AsyncIterable[bytes], response: web.StreamRespo
                 return exit_code
             case {"signal": int(number)}:
                 return 128 + number
+            case _:
+                pass  # An agent of a later release may send more.
     raise ValueError("the connection has closed")
 
 

@@ -431,7 +431,9 @@ def _apply_options(
     if any(term.option.name in ("mem-per-cpu", "mincpus") for term in terms):
         # These options depend on the number of CPUs, which may be in the file.
         terms += read_keyword("cpus-per-task", fields.get("cpus"), f"{path}: cpus")
-    counts = {name: fields[name] for name in ("nodes", "ntasks") if name in fields}
+    counts: dict[str, Any] = {
+        name: value for name, value in fields.items() if name in ("nodes", "ntasks")
+    }
     try:
         check_client_fields(counts)
         request = Request(terms, counts | explicit, choose_layout(terms, counts | explicit))
