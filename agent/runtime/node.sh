@@ -33,11 +33,8 @@ _export_node_variables() {
     export PRTE_MCA_plm_ssh_no_tree_spawn=1 PRTE_MCA_prte_leave_session_attached=1
     # Beside the variables of Slurm, Open MPI would call srun.
     export OMPI_MCA_plm=^slurm OMPI_MCA_ras=^slurm PRTE_MCA_plm=^slurm PRTE_MCA_ras=^slurm
-    # Both would otherwise publish the name of this machine, which the others may not resolve.
-    if [[ $TRIMAST_NODE_INTERFACE ]]; then
-        export HYDRA_IFACE=${HYDRA_IFACE:-$TRIMAST_NODE_INTERFACE}
-        export GLOO_SOCKET_IFNAME=${GLOO_SOCKET_IFNAME:-$TRIMAST_NODE_INTERFACE}
-    fi
+    # MPICH would otherwise publish the name of this machine, which the others may not resolve.
+    [[ -z $TRIMAST_NODE_INTERFACE ]] || export HYDRA_IFACE=${HYDRA_IFACE:-$TRIMAST_NODE_INTERFACE}
 }
 
 _start() {

@@ -8,8 +8,10 @@ import psutil
 
 from trimast.agent.core.effects import StartProcess
 from trimast.model.addresses import is_loopback
+from trimast.model.container import Network
 from trimast.model.jobs.gangs import NODE_KEY, NODE_LOST_EXIT_CODE, distribute_tasks, split_peer
 from trimast.model.jobs.info import InstanceId
+from trimast.model.task import has_image, network_of
 
 _ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_NODE_RUNTIME"')
 SERVE_COMMAND: Final = (*_ENTRY, "trimast-serve")
@@ -28,7 +30,6 @@ def describe_node(order: StartProcess, agent_address: str) -> dict[str, str]:
         agent_address: The `HOST:PORT` at which the task reaches this agent without TLS.
     """
     hosts = [split_peer(peer)[0] for peer in order.options.peers]
-    own_host = hosts[InstanceId.parse(order.key.task_id).number]
     if len(set(hosts)) < len(hosts) and all(map(is_loopback, hosts)):
         # The agents of a local cluster share an address, but MPI tells nodes apart by theirs.
         hosts = [f"127.0.0.{number + 1}" for number in range(len(hosts))]
@@ -38,12 +39,27 @@ def describe_node(order: StartProcess, agent_address: str) -> dict[str, str]:
         "TRIMAST_NODE_AGENT": agent_address,
         "TRIMAST_NODE_HOSTS": ",".join(hosts),
         "TRIMAST_NODE_TASKS": ",".join(map(str, tasks)),
-        "TRIMAST_NODE_INTERFACE": _find_interface(own_host),
+        "TRIMAST_NODE_INTERFACE": _find_interface(order),
     }
 
 
-def _find_interface(host: str) -> str:
-    """Return the network interface with this address, or "" if there is none."""
+def describe_interface(order: StartProcess) -> dict[str, str]:
+    """Return the variable without which PyTorch would publish the name of this machine to a gang.
+
+    The other machines may not resolve that name, or it may stand for loopback. This blocks.
+    """
+    uses_pytorch = "MASTER_ADDR" in dict(order.task.command.environment)
+    if len(order.options.peers) < 2 or not uses_pytorch or has_image(order.task):
+        return {}
+    interface = _find_interface(order)
+    if not interface or network_of(order.task) is not Network.HOST:
+        return {}
+    return {"GLOO_SOCKET_IFNAME": interface}
+
+
+def _find_interface(order: StartProcess) -> str:
+    """Return the network interface with the address of a gang's member, or "" if there is none."""
+    host, _ = split_peer(order.options.peers[InstanceId.parse(order.key.task_id).number])
     if is_loopback(host):
         return "lo"
     for interface, addresses in psutil.net_if_addrs().items():

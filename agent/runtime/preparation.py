@@ -35,7 +35,7 @@ from trimast.agent.runtime.command_line import (
 from trimast.agent.runtime.context import apply_context
 from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
-from trimast.agent.runtime.nodes import describe_node, wrap_command
+from trimast.agent.runtime.nodes import describe_interface, describe_node, wrap_command
 from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
 from trimast.agent.runtime.podman.mounts import ContainerVolumes
 from trimast.agent.runtime.podman.records import ContainerRecord
@@ -256,6 +256,7 @@ class LaunchPreparer:
             shared = self._share(order, order.group, sandbox, user)
         order = self._link_volumes(order, sandbox, user)
         program, arguments = program_and_arguments(order.task.command)
+        variables = describe_interface(order) | variables
         if is_node:
             variables |= describe_node(order, self._local_address())
             program, arguments = wrap_command(program, arguments)
