@@ -123,3 +123,18 @@ def test_the_agent_frees_what_it_can_when_another_program_fills_the_disk(disk_mi
         assert "disk was nearly full" in scene.cluster.run("logs", names[1], user=MODEST, code=1)
         assert scene.cluster.run("logs", names[0], user=MODEST) == "kept\n"
         assert not scene.has_finished(GREEDY, quiet)
+
+
+@pytest.mark.long
+def test_twelve_slow_writers_do_not_fill_a_disk() -> None:
+    with start_scene("ext4", disk_mib=256, has_default_limits=True) as scene:
+        writer = "while :; do head -c 100K /dev/zero >> data; sleep 0.25; done"
+        name = scene.submit(GREEDY, writer, "--count", "12", "--retries", "0")
+
+        def has_stopped_several() -> bool:
+            assert scene.read_free() > 0
+            return scene.show(GREEDY, name)["job"]["failed"] >= 3
+
+        assert eventually(has_stopped_several, within_s=200)
+        assert "had grown most" in scene.cluster.run("job", "attempts", name, user=GREEDY)
+        scene.finish(MODEST, "echo it works")
