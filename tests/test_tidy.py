@@ -90,6 +90,8 @@ MAY_IMPORT = {
     "trimast/monitoring": _MODEL | {"trimast.auth", "trimast.monitoring"},
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
+    # Every job with `nodes` gets srun, after the client has examined its own command.
+    "trimast/jobs/api.py": _SHARED | {"trimast.jobs", "trimast.local", "trimast.slurm.batch"},
     "trimast/snakemake": {"trimast.jobs", "trimast.slurm", "trimast.snakemake"},
     "trimast/plugins": {"trimast.jobs", "trimast.snakemake", "trimast.submitit"},
     "trimast/dask": {"trimast.dask", "trimast.jobs", "trimast.slurm"},

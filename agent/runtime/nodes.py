@@ -4,8 +4,6 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-import psutil
-
 from trimast.agent.core.effects import StartProcess
 from trimast.model.addresses import is_loopback
 from trimast.model.container import Network
@@ -62,6 +60,8 @@ def _find_interface(order: StartProcess) -> str:
     host, _ = split_peer(order.options.peers[InstanceId.parse(order.key.task_id).number])
     if is_loopback(host):
         return "lo"
+    import psutil  # Most agents never need it.
+
     for interface, addresses in psutil.net_if_addrs().items():
         if any(address.address == host for address in addresses):
             return interface

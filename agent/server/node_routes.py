@@ -18,7 +18,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from aiohttp import ClientError, ClientSession, ClientTimeout, web
+from aiohttp import ClientError, ClientTimeout, web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from trimast.agent.auth.guard import NODE_CALL_PATH, NODE_RUN_PATH, AgentAccess
@@ -34,6 +34,7 @@ from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.jobs.gangs import NODE_KEY
 from trimast.model.jobs.info import InstanceId, task_id_of
 from trimast.net.client.http_peer import HttpPeer, detail_in
+from trimast.net.client.sessions import create_session
 from trimast.net.relay import run_until_first_done
 from trimast.net.server.http_guard import certificate_of
 from trimast.net.server.http_server import json_error
@@ -203,7 +204,7 @@ async def _run_remotely(
 
     began_s = time.monotonic()
     timeout = ClientTimeout(connect=CONNECT_WAIT_S)
-    async with ClientSession(timeout=timeout) as session:
+    async with create_session(timeout=timeout) as session:
         while True:
             waited_s = time.monotonic() - began_s
             url = peer.url(NODE_RUN_PATH)

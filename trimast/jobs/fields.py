@@ -27,7 +27,7 @@ class HealthFields(TypedDict, total=False):
     timeout: str | None
     """Timeout of one check. Default: `20s`."""
     grace: str | None
-    """Time that an instance has to pass its first health check. Until then, failures are ignored.
+    """Time that an instance has to pass its first health check, while failures are ignored.
     Default: `5m`."""
 
 
@@ -159,8 +159,8 @@ class _CommonFields(TypedDict, total=False):
     """Working directory on the agent. Default: the sandbox; on a local cluster, your current
     directory."""
     output: str | None
-    """File on the agent that also receives stdout and stderr, relative to the working directory.
-    Example: `"logs/{}.out"`."""
+    """File on the agent that also receives stdout and stderr, relative to `cwd`. Example:
+    `"logs/{}.out"`."""
     error: str | None
     """File that receives stderr instead of the file `output`."""
     stdin: bool | None
@@ -187,15 +187,15 @@ class _CommonFields(TypedDict, total=False):
     """Fixed ports on which an instance listens: `CONTAINER` is reached at an allocated port of the
     agent, and `HOST:CONTAINER` at a static one. Example: `["6379", "8080:80"]`."""
     network: Literal["host", "none", "bridge"] | None
-    """Network of each instance: that of the `host`, its own address on a `bridge`, or `none`.
-    Default: `host`; with `publish`, usually `bridge`."""
+    """Network of each instance: the `host`'s, its own address on a `bridge`, or `none`. Default:
+    `host`; with `publish`, usually `bridge`."""
     outputs: list[str] | tuple[str, ...] | None
     """Files and directories in the sandbox that are results, besides stdout and stderr. An attempt
     fails if a pattern matches nothing. Without any, all files that it writes are results. Example:
     `["model.pt", "*.csv"]`."""
     checkpoint: str | None
-    """A directory in the sandbox that follows each instance to its next attempt, on any agent.
-    Example: `"ckpt"`."""
+    """A directory in the sandbox that follows each instance to its next attempt, anywhere. Example:
+    `"ckpt"`."""
     input_from: list[str] | tuple[str, ...] | None
     """Jobs whose results are downloaded to `inputs/JOB/NUMBER/` in each sandbox. They must be
     yours, and they become dependencies."""

@@ -39,7 +39,7 @@ def with_tools(prefix: Path) -> str:
 
 
 class NodeCluster:
-    """Masters, agents with two CPUs and two pretended GPUs each, and the laptop of two users."""
+    """Masters, agents with two CPUs and two fake GPUs each, and the laptop of two users."""
 
     def __init__(self, network: Network, *, masters: int, agents: int, resources: str) -> None:
         self.masters = [network.add_machine("master") for _ in range(masters)]

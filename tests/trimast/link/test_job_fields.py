@@ -83,9 +83,10 @@ FOR_THE_LEADER: Final = {
 KINDS_OF_JOBS: Final = {"gang", "service"}
 """These are not a part of the version of a service."""
 OPTIONS_OF_FIELDS: Final = sorted(
-    set(ProcessOptions.__struct_fields__) - {"local_image_id", "node_tasks", "node_agents"}
+    set(ProcessOptions.__struct_fields__)
+    - {"local_image_id", "awaits_gang", "node_tasks", "node_agents"}
 )
-"""An agent reports the id of a local image, and the leader describes the nodes of an attempt."""
+"""An agent reports the id of a local image, and the leader describes the attempt of a gang."""
 PREPARED_OPTIONS: Final = [option for option in OPTIONS_OF_FIELDS if option != "environment"]
 """An environment is provided later, together with the files of the task."""
 

@@ -49,8 +49,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--output",
         "output",
-        "File on the agent that also receives stdout and stderr, relative to the working "
-        "directory. Example: 'logs/{}.out'.",
+        "File on the agent that also receives stdout and stderr, relative to cwd. Example: "
+        "'logs/{}.out'.",
         metavar="PATH",
     ),
     JobOption(
@@ -97,8 +97,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--network",
         "network",
-        "Network of each instance: that of the host, its own address on a bridge, or none.  "
-        "[default: host; with publish, usually bridge]",
+        "Network of each instance: the host's, its own address on a bridge, or none.  [default:"
+        " host; with publish, usually bridge]",
         kind="choice",
         choices=("host", "none", "bridge"),
     ),
@@ -114,8 +114,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--checkpoint",
         "checkpoint",
-        "A directory in the sandbox that follows each instance to its next attempt, on any "
-        "agent. Example: 'ckpt'.",
+        "A directory in the sandbox that follows each instance to its next attempt, anywhere. "
+        "Example: 'ckpt'.",
         metavar="DIRECTORY",
     ),
     JobOption(
@@ -295,8 +295,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--health-grace",
         "grace",
-        "Time that an instance has to pass its first health check. Until then, failures are "
-        "ignored.  [default: 5m]",
+        "Time that an instance has to pass its first health check, while failures are ignored."
+        "  [default: 5m]",
         parent="health",
         metavar="DURATION",
     ),

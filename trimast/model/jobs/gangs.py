@@ -1,4 +1,4 @@
-"""What the instances of a gang, and the nodes of a job with `nodes`, know about each other.
+"""Describes the instances of a gang, and the nodes of a job with `nodes`, to each other.
 
 See docs/decisions/0203-programs-on-several-nodes.md.
 """

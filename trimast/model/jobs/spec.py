@@ -142,8 +142,7 @@ class HealthSpec(Spec, frozen=True, kw_only=True):
     grace: Annotated[
         Duration,
         doc(
-            "Time that an instance has to pass its first health check. Until then, failures are"
-            " ignored.",
+            "Time that an instance has to pass its first health check, while failures are ignored.",
             option="health-grace",
         ),
     ] = "5m"
@@ -325,8 +324,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     output: Annotated[
         str,
         doc(
-            "File on the agent that also receives stdout and stderr, relative to the working"
-            " directory.",
+            "File on the agent that also receives stdout and stderr, relative to `cwd`.",
             metavar="PATH",
             example="logs/{}.out",
         ),
@@ -386,8 +384,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     network: Annotated[
         Network | None,
         doc(
-            "Network of each instance: that of the `host`, its own address on a `bridge`, or"
-            " `none`.",
+            "Network of each instance: the `host`'s, its own address on a `bridge`, or `none`.",
             unset="`host`; with `publish`, usually `bridge`",
         ),
     ] = None
@@ -407,8 +404,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     checkpoint: Annotated[
         str | None,
         doc(
-            "A directory in the sandbox that follows each instance to its next attempt, on any"
-            " agent.",
+            "A directory in the sandbox that follows each instance to its next attempt, anywhere.",
             metavar="DIRECTORY",
             example="ckpt",
         ),
