@@ -21,8 +21,9 @@ from trimast.jobs.shared_steps import run_once
 from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
+from trimast.model.jobs.choices import SLURM_MAIL
 from trimast.model.jobs.items import FIELDS_BYTES_MAX, JobItems
-from trimast.model.jobs.names import LAST
+from trimast.model.jobs.names import LAST, spell_key
 from trimast.net.client.api_client import (
     ABSENT_AGENT_STATES,
     ELECTION_MAX_S,
@@ -117,6 +118,12 @@ class JobApi:
         plan = upload_plan(self.api, plan)
         summary = plan.summarize()
         body = add_context(_add_node_commands(plan.job)).to_body()
+        if mail := body.pop(SLURM_MAIL, None):
+            if run_once("mail server", self._has_mail_server):
+                body |= mail
+            else:
+                notice = "--mail-user has no effect, because the cluster has no mail_server"
+                summary = summary._replace(notices=[*summary.notices, notice])
         if body.get("provenance") is None:  # An engine has collected its own.
             runs_in_place = job.inherits_environment and not job.cwd
             provenance = run_once(
@@ -128,6 +135,10 @@ class JobApi:
                 recipe = record_recipe(job, plan.sources, summary, script)
                 body["provenance"] = {**provenance, "recipe": recipe}
         return body, summary
+
+    def _has_mail_server(self) -> bool:
+        settings = self.api.get("/v1/config")["settings"]
+        return any(row["name"] == "mail_server" and row["value"] for row in settings)
 
     def show(self, name: str, number: int | None = None) -> JobDetails:
         """Return the `JobDetails`, with only one instance if its number is given."""
@@ -244,6 +255,11 @@ class JobApi:
         submission: Submission = self.api.write("POST", path, {"count": count})
         return submission
 
+    def trigger(self, name: str) -> Submission:
+        """Start a run of a cron job now, and return the `Submission` of that run."""
+        submission: Submission = self.api.write("POST", f"{_path(self.resolve(name))}/trigger")
+        return submission
+
     def set_time_limit(self, name: str, time_limit: str) -> JobActionResult:
         """Change the time limit of the running and all later attempts of a job."""
         path = f"{_path(self.resolve(name))}/time-limit"
@@ -345,14 +361,14 @@ class JobApi:
                     raise
                 raise TimeoutError(f"no leader responded within {timeout_s:g} s") from error
             rows |= zip(pending, found, strict=True)
-            pending = {at: name for at, name in pending.items() if not has_finished(rows[at])}
+            pending = {at: pin_name(rows[at]) for at in pending if not has_finished(rows[at])}
             if until == "any" and len(pending) < len(names):
                 break
             if pending and time.monotonic() >= deadline_s:
                 more = ""
                 if len(pending) > 1:
                     more = f" and {len(pending) - 1} more"
-                first = next(iter(pending.values()))
+                first = rows[next(iter(pending))]["name"]
                 raise TimeoutError(f"{first}{more} did not finish within {timeout_s:g} s")
         return list(rows.values())
 
@@ -366,7 +382,11 @@ class JobApi:
             _path(name), instance=number, wait_ms=round(interval_s * 1000)
         )
         shown = next(changes)
+        first = shown["job"]
         while True:
+            if pin_name(shown["job"]) != pin_name(first):  # Another job has taken the name.
+                yield from self.follow(pin_name(first), number, interval_s)
+                return
             yield shown
             if is_over(shown, number):
                 return
@@ -397,6 +417,12 @@ class JobApi:
 def key_of(job: JobRow) -> JobName:
     """Return the job's part of its task ids, by which agents know it."""
     return JobName(job["key"])
+
+
+def pin_name(job: JobRow | Submission) -> str:
+    """Return a name that means this job even after a later job has replaced it."""
+    key = job.get("key")
+    return spell_key(key) if key else job["name"]
 
 
 def has_finished(job: JobRow) -> bool:

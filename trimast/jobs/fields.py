@@ -4,6 +4,7 @@ Generated from `JobSpec` by `python -m trimast.cli.job.option_generator`. Do not
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
 from typing import Literal, Required, SupportsFloat, TypedDict
 
 
@@ -27,7 +28,7 @@ class HealthFields(TypedDict, total=False):
     timeout: str | None
     """Timeout of one check. Default: `20s`."""
     grace: str | None
-    """Time that an instance has to pass its first health check, while failures are ignored.
+    """Time that an instance has to pass its first health check. Until then, failures are ignored.
     Default: `5m`."""
 
 
@@ -159,8 +160,8 @@ class _CommonFields(TypedDict, total=False):
     """Working directory on the agent. Default: the sandbox; on a local cluster, your current
     directory."""
     output: str | None
-    """File on the agent that also receives stdout and stderr, relative to `cwd`. Example:
-    `"logs/{}.out"`."""
+    """File on the agent that also receives stdout and stderr, relative to the working directory.
+    Example: `"logs/{}.out"`."""
     error: str | None
     """File that receives stderr instead of the file `output`."""
     stdin: bool | None
@@ -187,15 +188,15 @@ class _CommonFields(TypedDict, total=False):
     """Fixed ports on which an instance listens: `CONTAINER` is reached at an allocated port of the
     agent, and `HOST:CONTAINER` at a static one. Example: `["6379", "8080:80"]`."""
     network: Literal["host", "none", "bridge"] | None
-    """Network of each instance: the `host`'s, its own address on a `bridge`, or `none`. Default:
-    `host`; with `publish`, usually `bridge`."""
+    """Network of each instance: that of the `host`, its own address on a `bridge`, or `none`.
+    Default: `host`; with `publish`, usually `bridge`."""
     outputs: list[str] | tuple[str, ...] | None
     """Files and directories in the sandbox that are results, besides stdout and stderr. An attempt
     fails if a pattern matches nothing. Without any, all files that it writes are results. Example:
     `["model.pt", "*.csv"]`."""
     checkpoint: str | None
-    """A directory in the sandbox that follows each instance to its next attempt, anywhere. Example:
-    `"ckpt"`."""
+    """A directory in the sandbox that follows each instance to its next attempt, on any agent.
+    Example: `"ckpt"`."""
     input_from: list[str] | tuple[str, ...] | None
     """Jobs whose results are downloaded to `inputs/JOB/NUMBER/` in each sandbox. They must be
     yours, and they become dependencies."""
@@ -251,11 +252,20 @@ class _CommonFields(TypedDict, total=False):
     """Maximum number of instances on one agent. Range: 1 to 10000. Default: no limit."""
     after: list[str] | tuple[str, ...] | None
     """Dependencies: jobs, or instances such as `JOB.3`, that must succeed before this job starts.
-    `JOB:any` may also fail."""
+    `JOB:any` may also fail. A service must be healthy instead."""
     update: UpdateFields | None
     """Pace of the rolling updates of a service."""
     scale: ScaleFields | None
     """Scale a service with its CPU use. Example: `{"min": 2, "max": 20, "cpu": 0.6}`."""
+    begin: str | datetime | None
+    """Earliest start, in ISO 8601 with a zone. Clients also take a local time such as `18:00` or
+    `Fri 18:00`, and the forms of sbatch such as `now+2hours`. Example: `"2030-01-31T18:00Z"`."""
+    notify: list[str] | tuple[str, ...] | None
+    """Recipients of a message about the job: mail addresses, or `chat:NAME` for a chat that an
+    operator has set up. Example: `["ada@example.org"]`."""
+    notify_on: Sequence[Literal["start", "end", "fail"]] | None
+    """When to `notify`: at the `start`, at any `end`, or only if the job should `fail`. Default:
+    `end`."""
     nodes: int | None
     """Number of machines. The command runs on the first; `srun` and `mpiexec` use all. Range: 1 to
     200."""
@@ -325,6 +335,12 @@ class JobFields(_CommonFields, total=False):
     Default: `SIGTERM`."""
     cron: str | CronFields | None
     """Schedule of a cron job, as a string or as a mapping. Example: `"@daily"`."""
+    replace: bool | None
+    """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
+    Default: `false`."""
+    every_agent: bool | None
+    """Run one instance of a service on every agent that meets its requirements. Default:
+    `false`."""
 
 
 class MapFields(_CommonFields, total=False):
@@ -351,3 +367,6 @@ class DaskFields(_CommonFields, total=False):
     retries: int | Literal["always"] | None
     """Maximum number of retries of a failed instance, or `always`. Range: 0 to 1000. Default: `0`;
     with `service`: `always`."""
+    replace: bool | None
+    """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
+    Default: `false`."""

@@ -84,9 +84,14 @@ _TABLE: Final = {
             "constraints",
             "--constraint",
         ),
+        _Row("b,begin:", "`begin`, in the time zone of the submitter", "begin", "--begin"),
         _Row("D,chdir:", "`cwd`", "cwd", "--cwd"),
         _Row("nice::", "`priority`, with the opposite sign and within its range", "priority"),
         _Row("no-requeue requeue", "`at_most_once`, or its absence", "retries"),
+        _Row("mail-user:", "`notify`, or a warning if the cluster has no mail server", "notify"),
+        _Row(
+            "mail-type:", "`notify_on`, for BEGIN, END, FAIL and ALL; END by default", "notify_on"
+        ),
         _Row("comment:", "the label `comment`"),
         _Row("uid:", "`user`", "user", "--user"),
     ),
@@ -112,7 +117,6 @@ _TABLE: Final = {
         _Row("use-min-nodes wait-all-nodes:", "a job gets its smallest number of nodes, at once"),
     ),
     Treatment.HARMLESS: (
-        _Row("mail-type: mail-user:", "Trimast sends no mail"),
         _Row("p,partition: prefer: reservation:", _USE_CONSTRAINT),
         _Row("A,account: q,qos: wckey:", "choose a share of the cluster with `--role`"),
         _Row("M,clusters: cluster: cluster-constraint:", "choose a cluster with `--cluster`"),
@@ -143,7 +147,7 @@ _TABLE: Final = {
         _Row("gpu-bind:", "use `--gpus-per-task`, which gives each task its own GPUs"),
         _Row("w,nodelist: F,nodefile: batch:", _USE_CONSTRAINT),
         _Row("x,exclude:", "avoid agents with `--constraint ATTRIBUTE!=VALUE`"),
-        _Row("b,begin: deadline:", "submit the job when it is due, or use `--cron SCHEDULE`"),
+        _Row("deadline:", "limit the job with `--time`"),
         _Row("H,hold", "use `--after JOB`, or `trimast job hold`"),
         _Row("L,licenses:", "give agents a resource, and request it with `--gres NAME:N`"),
         _Row("bb: bbf:", "stage files with `--uri` and `--results`"),

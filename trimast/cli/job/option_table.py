@@ -49,8 +49,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--output",
         "output",
-        "File on the agent that also receives stdout and stderr, relative to cwd. Example: "
-        "'logs/{}.out'.",
+        "File on the agent that also receives stdout and stderr, relative to the working "
+        "directory. Example: 'logs/{}.out'.",
         metavar="PATH",
     ),
     JobOption(
@@ -97,8 +97,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--network",
         "network",
-        "Network of each instance: the host's, its own address on a bridge, or none.  [default:"
-        " host; with publish, usually bridge]",
+        "Network of each instance: that of the host, its own address on a bridge, or none.  "
+        "[default: host; with publish, usually bridge]",
         kind="choice",
         choices=("host", "none", "bridge"),
     ),
@@ -114,8 +114,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--checkpoint",
         "checkpoint",
-        "A directory in the sandbox that follows each instance to its next attempt, anywhere. "
-        "Example: 'ckpt'.",
+        "A directory in the sandbox that follows each instance to its next attempt, on any "
+        "agent. Example: 'ckpt'.",
         metavar="DIRECTORY",
     ),
     JobOption(
@@ -295,8 +295,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--health-grace",
         "grace",
-        "Time that an instance has to pass its first health check, while failures are ignored."
-        "  [default: 5m]",
+        "Time that an instance has to pass its first health check. Until then, failures are "
+        "ignored.  [default: 5m]",
         parent="health",
         metavar="DURATION",
     ),
@@ -347,7 +347,7 @@ JOB_OPTIONS: Final = (
         "--after",
         "after",
         "Dependencies: jobs, or instances such as JOB.3, that must succeed before this job "
-        "starts. JOB:any may also fail. Can be repeated.",
+        "starts. JOB:any may also fail. A service must be healthy instead. Can be repeated.",
         kind="list",
         metavar="JOB",
     ),
@@ -446,6 +446,42 @@ JOB_OPTIONS: Final = (
         parent="scale",
         kind="number",
         bounds=(0.05, 0.9),
+    ),
+    JobOption(
+        "--replace",
+        "replace",
+        "Take name from your earlier job, which continues and keeps its results as NAME~N.",
+        kind="flag",
+    ),
+    JobOption(
+        "--every-agent",
+        "every_agent",
+        "Run one instance of a service on every agent that meets its requirements.",
+        kind="flag",
+    ),
+    JobOption(
+        "--begin",
+        "begin",
+        "Earliest start, in ISO 8601 with a zone. Clients also take a local time such as 18:00 "
+        "or Fri 18:00, and the forms of sbatch such as now+2hours. Example: "
+        "'2030-01-31T18:00Z'.",
+        metavar="TIME",
+    ),
+    JobOption(
+        "--notify",
+        "notify",
+        "Recipients of a message about the job: mail addresses, or chat:NAME for a chat that an"
+        " operator has set up. Can be repeated.",
+        kind="list",
+        metavar="RECIPIENT",
+    ),
+    JobOption(
+        "--notify-on",
+        "notify_on",
+        "When to notify: at the start, at any end, or only if the job should fail. Can be "
+        "repeated.",
+        kind="list",
+        metavar="EVENT",
     ),
     JobOption(
         "--nodes",

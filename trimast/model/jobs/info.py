@@ -28,6 +28,7 @@ from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
 from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.jobs.volumes import VolumeClaim
+from trimast.model.notifications import Event
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.releases import Rule
 from trimast.model.resources import Resources
@@ -90,7 +91,10 @@ class Dependency(Value):
     number: Annotated[int | None, Since(Rule.DEPEND_ON_INSTANCES)] = None
 
     def __str__(self) -> str:
-        name = name_of(self.job)
+        return self.describe(name_of(self.job))
+
+    def describe(self, name: str) -> str:
+        """Return the dependency as users write it, given the name of its job."""
         return name if self.number is None else f"{name}.{self.number}"
 
 
@@ -211,6 +215,10 @@ class JobPolicy(Value):
         max_unavailable: How many instances may be down after a planned stop; None for the default.
         is_shared: Whether the job belongs to the members of its role.
         time_limit_change: The latest `ChangeTimeLimit` of this version, or None.
+        takes_name: Whether its submission takes the name from the user's earlier job.
+        is_on_every_agent: The leader gives the service an instance for each agent that suits it.
+        begin_ms: The wall clock time before which the job does not start, or 0.
+        notify, notify_on: The recipients of messages about the job, and the events that cause one.
         ntasks: For a gang whose instances are `nodes`, the processes that `mpiexec` starts; else 0.
     """
 
@@ -236,6 +244,11 @@ class JobPolicy(Value):
     max_unavailable: Annotated[int | None, Since(Rule.PACE_UPDATES)] = None
     is_shared: Annotated[bool, Since(Rule.SHARED_JOBS)] = False
     time_limit_change: Annotated[TimeLimitChange | None, Since(Rule.CHANGE_TIME_LIMITS)] = None
+    takes_name: Annotated[bool, Since(Rule.REPLACE_JOBS)] = False
+    is_on_every_agent: Annotated[bool, Since(Rule.EVERY_AGENT)] = False
+    begin_ms: Annotated[int, Since(Rule.BEGIN_TIMES)] = 0
+    notify: Annotated[tuple[str, ...], Since(Rule.NOTIFICATIONS)] = ()
+    notify_on: Annotated[tuple[Event, ...], Since(Rule.NOTIFICATIONS)] = ()
     ntasks: Annotated[int, Since(Rule.NODES)] = 0
 
     @property

@@ -61,6 +61,8 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(
             "count: only a service without `gang` may have 0 instances; give it at least 1"
         )
+    if job.policy.takes_name and (job.policy.is_service or job.policy.cron is not None):
+        raise ValueError("replace: submitting a service or cron job again updates it, so omit this")
     _check_scale(job)
     if job.policy.cron is not None:
         _check_schedule(job)
@@ -125,6 +127,8 @@ def sample_ports(job: JobInfo) -> tuple[int, ...]:
 def _check_schedule(job: JobInfo) -> None:
     if job.policy.is_service:
         raise ValueError("cron: cannot be combined with `service`")
+    if job.policy.begin_ms:
+        raise ValueError("cron: cannot be combined with `begin`; the schedule says when it runs")
     if len(job.name) > NAME_CHARS_MAX - TIME_CHARS:
         raise ValueError(
             f"name: the name of a cron job has at most {NAME_CHARS_MAX - TIME_CHARS} characters"
