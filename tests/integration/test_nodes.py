@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -149,6 +150,18 @@ def test_tasks_without_a_number_of_nodes_get_the_fewest_that_fit(
     rows = [line.split() for line in cluster.read(f"{run} -- srun python sum.py").splitlines()]
     assert sorted(row[:2] for row in rows) == [[str(rank), str(tasks)] for rank in range(tasks)]
     assert len({row[3] for row in rows}) == tasks // 2
+
+
+def test_a_built_environment_has_one_path_on_all_nodes(cluster: NodeCluster) -> None:
+    download = ["pip", "download", "--quiet", "--no-deps", "--dest", str(cluster.shared)]
+    subprocess.run([sys.executable, "-m", *download, "mpich", "mpi4py"], check=True)
+    cluster.read(
+        "mkdir ../built; cp sum.* /mnt/*.whl ../built; cd ../built; ls ./*.whl >wheels.txt"
+    )
+    steps = "srun python sum.py; mpicc sum.c -o sum; sbcast sum sum; mpiexec ./sum"
+    run = "UV_OFFLINE=1 trimast run --nodes 2 --gpus 1 --project . --requirements wheels.txt"
+    lines = cluster.read(f"cd ../built; {run} -- sh -ec '{steps}'").splitlines()
+    assert sorted(line[:5] for line in lines) == ["0 1", "0 2 3", "1 1", "1 2 3"]
 
 
 def test_tasks_get_their_ranks_their_gpus_and_all_input(cluster: NodeCluster) -> None:

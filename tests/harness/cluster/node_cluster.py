@@ -42,6 +42,7 @@ class NodeCluster:
     """Masters, agents with two CPUs and two fake GPUs each, and the laptop of two users."""
 
     def __init__(self, network: Network, *, masters: int, agents: int, resources: str) -> None:
+        self.shared = network.shared
         self.masters = [network.add_machine("master") for _ in range(masters)]
         self.agents = [network.add_machine("agent") for _ in range(agents)]
         self.laptop = network.add_machine("laptop")

@@ -337,8 +337,10 @@ def _list_agent_sizes(masters: Masters) -> list[tuple[float, float]]:
     """Return the CPUs and GPUs of each agent."""
     from trimast.model.resource_syntax import resources_from_text  # Few jobs need it.
 
-    with cli_errors(), masters.jobs() as client:
-        rows: list[AgentRow] = list(client.api.list("/v1/agents"))
+    rows: list[AgentRow] = []
+    # A dry run needs no cluster, and a submission reports the error itself.
+    with suppress(ClusterError), masters.jobs() as client:
+        rows = list(client.api.list("/v1/agents"))
     totals = (resources_from_text(row["resources"]).amounts for row in rows)
     return [
         (total.scalar_milli("cpus") / 1000, total.scalar_milli("gpus") / 1000) for total in totals
