@@ -266,6 +266,11 @@ class _CommonFields(TypedDict, total=False):
     notify_on: Sequence[Literal["start", "end", "fail"]] | None
     """When to `notify`: at the `start`, at any `end`, or only if the job should `fail`. Default:
     `end`."""
+    nodes: int | None
+    """Number of machines. The command runs on the first; `srun` and `mpiexec` use all. Range: 1 to
+    200."""
+    ntasks: int | None
+    """Number of tasks on all `nodes`. Range: 1 to 1000000. Default: one per node."""
     files: str | Sequence[str] | None
     """Files and directories to upload into each sandbox."""
     exclude: str | Sequence[str] | None

@@ -60,6 +60,7 @@ class JobScheduler(Struct):
         on_every_agent: The services with `every_agent`.
         coverage_round: The remaining steps of their examination, or None between two rounds.
         peers: The fence and the addresses of the most recently started gang.
+        node_agents: The fence and the agents of the most recently started job with `nodes`.
         changes: The fence and the checkpoints to merge of the most recently resumed gang.
         inputs: The inputs of recently started jobs.
     """
@@ -104,6 +105,7 @@ class JobScheduler(Struct):
 
     # Caches for the orders that agents get.
     peers: tuple[int, tuple[str, ...]] = (0, ())
+    node_agents: tuple[int, tuple[str, ...]] = (0, ())
     changes: tuple[int, tuple[CheckpointSource, ...]] = (0, ())
     inputs: InputLocator = field(default_factory=InputLocator)
 

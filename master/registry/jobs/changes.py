@@ -23,6 +23,7 @@ _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
     "is_on_every_agent": "every_agent",
+    "ntasks": "nodes",
     "is_shared": "shared",
     "after": "after",
     "input_from": "input_from",

@@ -484,6 +484,13 @@ JOB_OPTIONS: Final = (
         metavar="EVENT",
     ),
     JobOption(
+        "--nodes",
+        "nodes",
+        "Number of machines. The command runs on the first; srun and mpiexec use all.",
+        kind="integer",
+        bounds=(1, 200),
+    ),
+    JobOption(
         "--file",
         "files",
         "Files and directories to upload into each sandbox. Can be repeated.",

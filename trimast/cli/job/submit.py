@@ -6,6 +6,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -34,7 +35,7 @@ from trimast.cli.job.task_input import (
     terminal_size,
 )
 from trimast.jobs.api import JobApi, pin_name
-from trimast.jobs.description import NEEDS_NAME, new_name
+from trimast.jobs.description import NEEDS_NAME, BadDescription, check_client_fields, new_name
 from trimast.jobs.environments.sources import choose_for_command, sends_local_code
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_news
@@ -43,11 +44,11 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.items import parse_decimal
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
-from trimast.net.client.responses import JobRow, Submission
+from trimast.net.client.responses import AgentRow, JobRow, Submission
 from trimast.net.errors import ClusterError, InvalidRequest, MasterOutdated
 from trimast.output.agent_client import ConnectionPool
 from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_file, read_stream
-from trimast.slurm.request import Layout, Request, format_warning
+from trimast.slurm.request import ListAgents, Request, choose_layout, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 
 _NOT_FOR_RUN: Final = ("service", "every_agent", "update", "scale", "cron")
@@ -186,7 +187,13 @@ def submit(
             job = parse_job(fields, is_local=masters.is_local)
         _note_sandboxed_output(job, str(fields.get("output") or ""))
     else:
-        prepared = _prepare(fields, options, is_local=masters.is_local, is_interactive=False)
+        prepared = _prepare(
+            fields,
+            options,
+            is_local=masters.is_local,
+            is_interactive=False,
+            list_agents=partial(_list_agent_sizes, masters),
+        )
         job = prepared.job
         waits |= prepared.waits and "cron" not in fields
         if each_line is not None and not mentions_item(job):
@@ -204,7 +211,13 @@ def submit(
         if not waits:
             print(submission["name"])
             return
-        watch = JobWatch(masters, client, submission["name"], pinned_name=pin_name(submission))
+        watch = JobWatch(
+            masters,
+            client,
+            submission["name"],
+            pinned_name=pin_name(submission),
+            has_nodes="nodes" in job.verbatim,
+        )
         if fields.get("service"):
             sys.exit(watch.wait_for_rollout(submission["version"]))
         sys.exit(watch.wait())
@@ -288,7 +301,12 @@ def _read_job_lines(
 
 
 def _prepare(
-    fields: Mapping[str, Any], options: Mapping[str, Any], *, is_local: bool, is_interactive: bool
+    fields: Mapping[str, Any],
+    options: Mapping[str, Any],
+    *,
+    is_local: bool,
+    is_interactive: bool,
+    list_agents: ListAgents = list,
 ) -> PreparedJob:
     """Apply `prepare_job`, and print its warnings."""
     explicit = dict(fields)
@@ -298,7 +316,11 @@ def _prepare(
         del explicit["name"]
     try:
         prepared = prepare_job(
-            explicit, options[SLURM_TERMS], is_local=is_local, is_interactive=is_interactive
+            explicit,
+            options[SLURM_TERMS],
+            is_local=is_local,
+            is_interactive=is_interactive,
+            list_agents=list_agents,
         )
         unused = describe_unused_parameters(parse_job(fields))
     except ValueError as error:
@@ -309,6 +331,20 @@ def _prepare(
         click.echo(f"trimast: warning: {printable(warning)}", err=True)
     _note_sandboxed_output(job, prepared.output)
     return prepared._replace(job=job._replace(verbatim={"name": fields["name"], **job.verbatim}))
+
+
+def _list_agent_sizes(masters: Masters) -> list[tuple[float, float]]:
+    """Return the CPUs and GPUs of each agent."""
+    from trimast.model.resource_syntax import resources_from_text  # Few jobs need it.
+
+    rows: list[AgentRow] = []
+    # A dry run needs no cluster, and a submission reports the error itself.
+    with suppress(ClusterError), masters.jobs() as client:
+        rows = list(client.api.list("/v1/agents"))
+    totals = (resources_from_text(row["resources"]).amounts for row in rows)
+    return [
+        (total.scalar_milli("cpus") / 1000, total.scalar_milli("gpus") / 1000) for total in totals
+    ]
 
 
 def _warn_about_slurm(warnings: Sequence[str]) -> None:
@@ -405,13 +441,19 @@ def _apply_options(
     if any(term.option.name in ("mem-per-cpu", "mincpus") for term in terms):
         # These options depend on the number of CPUs, which may be in the file.
         terms += read_keyword("cpus-per-task", fields.get("cpus"), f"{path}: cpus")
+    counts: dict[str, Any] = {
+        name: value for name, value in fields.items() if name in ("nodes", "ntasks")
+    }
     try:
-        request = Request(terms, explicit, Layout.SINGLE)
-    except Untranslatable as error:
+        check_client_fields(counts)
+        request = Request(terms, counts | explicit, choose_layout(terms, counts | explicit))
+    except (BadDescription, Untranslatable) as error:
         raise InvalidUsage(str(error)) from None
     _warn_about_slurm(request.warnings)
     overrides = request.fields
     overrides.pop("command")
+    if "cpus" in fields and "cpus" not in explicit and not request.has_cpu_count:
+        overrides.pop("cpus", None)  # It is only the default of one CPU per task.
     if not options.get("name"):
         if "name" in fields:
             overrides["name"] = fields["name"]
@@ -465,15 +507,19 @@ def run(
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(target, waits=True)
-    job = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).job
+    list_agents = partial(_list_agent_sizes, masters)
+    job = _prepare(
+        fields, options, is_local=masters.is_local, is_interactive=True, list_agents=list_agents
+    ).job
     job, task_input = _connect_input(job, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
-    if fetches and job.is_array:
-        raise InvalidUsage("--fetch needs a single instance; for an array, use `trimast job fetch`")
+    if fetches and (job.is_array or job.verbatim.get("nodes", 1) > 1):
+        raise InvalidUsage("--fetch needs a single instance; for several, use `trimast job fetch`")
     if options["name"]:  # Each run is a separate job, even under the same name.
         job = job.with_fields(replace=True)
     if is_dry_run:
         print_dry_run(masters, job)
         return
+    has_nodes = "nodes" in job.verbatim
     pool = ConnectionPool()
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client, closing(pool):
         submission = _submit_run(client, job, may_rename=not options["replace"])
@@ -487,6 +533,7 @@ def run(
             task_input=task_input,
             pool=pool,
             pinned_name=name,
+            has_nodes=has_nodes,
         )
         exit_code = watch.wait()
         if as_json:

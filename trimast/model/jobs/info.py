@@ -20,6 +20,7 @@ from trimast.model.jobs.additions import Since
 from trimast.model.jobs.braces import substitute
 from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
+from trimast.model.jobs.gangs import assigns_own_ranks, describe_rank, describe_rendezvous
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import name_of
 from trimast.model.jobs.placeholders import substitute_item, substitute_slurm_patterns
@@ -218,6 +219,7 @@ class JobPolicy(Value):
         is_on_every_agent: The leader gives the service an instance for each agent that suits it.
         begin_ms: The wall clock time before which the job does not start, or 0.
         notify, notify_on: The recipients of messages about the job, and the events that cause one.
+        ntasks: For a gang whose instances are `nodes`, the processes that `mpiexec` starts; else 0.
     """
 
     is_service: bool
@@ -247,6 +249,12 @@ class JobPolicy(Value):
     begin_ms: Annotated[int, Since(Rule.BEGIN_TIMES)] = 0
     notify: Annotated[tuple[str, ...], Since(Rule.NOTIFICATIONS)] = ()
     notify_on: Annotated[tuple[Event, ...], Since(Rule.NOTIFICATIONS)] = ()
+    ntasks: Annotated[int, Since(Rule.NODES)] = 0
+
+    @property
+    def has_nodes(self) -> bool:
+        """Whether only the first of several instances runs the command."""
+        return self.ntasks > 0
 
 
 class JobInfo(Value):
@@ -456,8 +464,9 @@ def run_info(
     ports = tuple(mapped.values())
     command = _command_of(job, number, attempt, task.command, ports)
     if peers:
+        defaults = _describe_world(job, number, attempt, peers[0])
         gang_variables = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
-        variables = (*command.environment, *gang_variables, (PEERS, ",".join(peers)))
+        variables = (*defaults, *command.environment, *gang_variables, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
     task = replace(task, command=command, container=_with_ports(task, mapped))
     if (
@@ -472,6 +481,23 @@ def run_info(
     return replace(task, health_check=health_check)
 
 
+def _describe_world(
+    job: JobInfo, number: int, attempt: int, first_peer: str
+) -> list[tuple[str, str]]:
+    """Return the variables for the distributed programs of a gang, except those that it sets."""
+    job_variables = dict(job.run.template.command.environment)
+    if job.count == 1 or assigns_own_ranks(job_variables):
+        return []
+    variables = describe_rendezvous(job.name, attempt, first_peer)
+    if not job.policy.has_nodes:
+        rendezvous = {name: job_variables.get(name, value) for name, value in variables.items()}
+        variables |= describe_rank(rendezvous, number, job.count)
+        if job.run.template.resources.scalar_milli("gpus") <= 1000:
+            # With this variable, Lightning would start no process for its further GPUs.
+            variables["LOCAL_RANK"] = "0"
+    return [(name, value) for name, value in variables.items() if name not in job_variables]
+
+
 def options_of(
     job: JobInfo, number: int, task: TaskInfo, peers: tuple[str, ...] = ()
 ) -> ProcessOptions:
@@ -482,15 +508,19 @@ def options_of(
         peers: For a gang, the addresses of all instances, by number.
     """
     runs_entrypoint = not task.command.value
+    options = job.run.options
+    if job.policy.has_nodes and number:  # Its processes write to the streams of the first node.
+        options = replace(options, output="", error="")
     return replace(
-        job.run.options,
-        output=output_path(job, number, job.run.options.output),
-        error=output_path(job, number, job.run.options.error),
+        options,
+        output=output_path(job, number, options.output),
+        error=output_path(job, number, options.error),
         workdir=cwd_of(job, number) if runs_entrypoint else None,
         is_service=job.policy.is_service,
         counts_calls=bool(job.run.calls),
         secret_variables=tuple(use.variable for use in job.run.secrets if use.variable),
         peers=peers,
+        node_tasks=job.policy.ntasks,
         mounts=tuple(VolumeMount(claim.path) for claim in job.run.claims if claim.path),
     )
 
@@ -564,8 +594,9 @@ def output_path(job: JobInfo, number: int, path: str) -> str:
     """Return an output file of an instance, absolute or relative to its sandbox; "" for none."""
     if not path:
         return ""
+    is_array = job.count > 1 and not job.policy.has_nodes
     path = substitute_slurm_patterns(
-        path, name_of(job.name), _item_of(job, number), is_array=job.count > 1
+        path, name_of(job.name), _item_of(job, number), is_array=is_array
     )
     return _fill_in(job, number, posixpath.join(job.run.cwd, path))
 

@@ -60,6 +60,9 @@ class ProcessOptions(Value):
         local_image_id: The image to run if the machine has it, whatever the tag stands for now.
         environment: The Python environment to run in.
         awaits_gang: The process starts only when the leader says that its whole gang is ready.
+        node_tasks: See `JobPolicy.ntasks`.
+        node_agents: For a job with `nodes`, `KEY@HOST:PORT` of the agent of each instance. KEY is
+            as in `AgentRow.key`, and is empty without certificates.
     """
 
     has_stdin: bool = False
@@ -76,6 +79,8 @@ class ProcessOptions(Value):
     local_image_id: str = ""
     environment: Annotated[Environment | None, Since(Rule.JOB_ENVIRONMENTS)] = None
     awaits_gang: Annotated[bool, Since(Rule.GANGS_START_TOGETHER)] = False
+    node_tasks: Annotated[int, Since(Rule.NODES)] = 0
+    node_agents: Annotated[tuple[str, ...], Since(Rule.NODES)] = ()
 
     @property
     def merges_stderr(self) -> bool:

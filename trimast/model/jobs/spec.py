@@ -625,6 +625,13 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             unset="`end`",
         ),
     ] = []
+    nodes: Annotated[
+        Annotated[int, Meta(ge=1, le=GANG_MAX)] | None,
+        doc("Number of machines. The command runs on the first; `srun` and `mpiexec` use all."),
+    ] = None
+    ntasks: Annotated[
+        Count | None, doc("Number of tasks on all `nodes`.", unset="one per node", option=None)
+    ] = None
 
 
 class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
