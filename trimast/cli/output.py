@@ -177,3 +177,8 @@ def _format_cell(value: object) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     return printable(str(value))
+
+
+def name_state(job: Row) -> str:
+    """Return the state of a job as people read it."""
+    return "preparing" if job.get("is_preparing") else job["state"]

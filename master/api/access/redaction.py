@@ -14,15 +14,11 @@ from trimast.master.leader.scheduler.memory.failing_agents import FailedStart
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.jobs.attempts import AttemptRow
+from trimast.master.views.jobs.details import JobDetails
 from trimast.master.views.jobs.failure_groups import FailureGroup
+from trimast.master.views.jobs.instance_rows import InstanceRow
 from trimast.master.views.jobs.report import JobReport
-from trimast.master.views.jobs.rows import (
-    HIDDEN_FAILURES,
-    InstanceRow,
-    JobDetails,
-    JobRow,
-    describe_state,
-)
+from trimast.master.views.jobs.rows import HIDDEN_FAILURES, JobRow, describe_state
 from trimast.master.views.rows import TaskRow
 from trimast.model.access import Verb
 from trimast.model.status import JobSummary

@@ -26,8 +26,9 @@ from trimast.master.views.history import ClusterHistory
 from trimast.master.views.jobs.attempts import InstanceStates
 from trimast.master.views.jobs.definition import define_job
 from trimast.master.views.jobs.failure_groups import item_of
+from trimast.master.views.jobs.instance_rows import InstanceRow, instance_row
 from trimast.master.views.jobs.report import JobReport, report_job
-from trimast.master.views.jobs.rows import InstanceRow, count_calls, instance_row
+from trimast.master.views.jobs.rows import count_calls
 from trimast.master.views.jobs.timeline import Timeline, build_timeline
 from trimast.model.access import Verb
 from trimast.model.jobs.info import items_of

@@ -63,17 +63,11 @@ from trimast.master.views.jobs.attempts import (
     locate_outputs,
 )
 from trimast.master.views.jobs.definition import warn_about_kept_image, warn_about_unpinned_image
+from trimast.master.views.jobs.details import JobDetails, brief_details, job_details
 from trimast.master.views.jobs.explanations import JobExplanation, explain_job, survey_agents
 from trimast.master.views.jobs.failure_groups import item_of, select_like
-from trimast.master.views.jobs.rows import (
-    InstanceRow,
-    JobDetails,
-    JobRow,
-    brief_details,
-    instance_row,
-    job_details,
-    job_row,
-)
+from trimast.master.views.jobs.instance_rows import InstanceRow, instance_row
+from trimast.master.views.jobs.rows import JobRow, job_row
 from trimast.model.access import Verb, team_of
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName

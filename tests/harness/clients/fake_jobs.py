@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from trimast.master.views.jobs.rows import InstanceRow, JobRow
+from trimast.master.views.jobs.instance_rows import InstanceRow
+from trimast.master.views.jobs.rows import JobRow
 
 
 def a_job(name: str = "web", state: str = "running", **fields: Any) -> dict[str, Any]:

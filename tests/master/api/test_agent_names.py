@@ -14,8 +14,8 @@ from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.history import ClusterHistory
 from trimast.master.views.jobs.attempts import attempt_rows
+from trimast.master.views.jobs.instance_rows import instance_row
 from trimast.master.views.jobs.report import report_job
-from trimast.master.views.jobs.rows import instance_row
 
 ADDRESS = "10.0.0.7"
 NAME = "node7"

@@ -19,7 +19,7 @@ from trimast.master.server import change_watch
 from trimast.master.server.change_watch import CLUSTER, ChangeWatch, find_subject, job_subject
 from trimast.master.server.registry_codec import snapshot_chunks
 from trimast.master.server.registry_log import RegistryLog
-from trimast.master.views.jobs.rows import JobDetails, job_details
+from trimast.master.views.jobs.details import JobDetails, job_details
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 

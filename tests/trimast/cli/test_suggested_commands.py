@@ -52,7 +52,7 @@ def test_commands_in_the_guides_exist(guide: str) -> None:
 
 
 def test_commands_in_the_remedies_of_the_status_exist() -> None:
-    texts = texts_of(ROOT / "trimast" / "cli" / "cluster" / "diagnosis.py")
+    texts = texts_of(ROOT / "trimast" / "monitoring" / "diagnosis.py")
     commands = [each for text in texts for each in re.findall(r"trimast ([^;]+)", text)]
     assert commands
     assert [each for each in commands if not exists(each)] == []

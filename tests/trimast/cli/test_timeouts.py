@@ -48,6 +48,7 @@ ARGUMENTS = {
     "grant": "ann viewer",
     "handover": "ann --to bob",
     "account": "ann --assigned",
+    "job forget": "x",
     "job hold": "x",
     "job move": "x.0",
     "job release": "x",

@@ -10,8 +10,7 @@ from tests.harness.clients.served_cluster import ServedCluster
 from trimast.jobs import JobFailed, PartialResults, submit
 from trimast.master.registry.jobs import reports
 from trimast.master.registry.results.eviction import EvictJobs
-from trimast.master.views.jobs import failure_groups
-from trimast.master.views.jobs import rows as job_rows
+from trimast.master.views.jobs import failure_groups, instance_rows
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -65,7 +64,7 @@ def test_a_listing_is_complete_or_says_what_it_lacks(
     served: ServedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reports, "FAILURES_MAX", 1)
-    monkeypatch.setattr(job_rows, "INSTANCES_SHOWN", 1)
+    monkeypatch.setattr(instance_rows, "INSTANCES_SHOWN", 1)
     monkeypatch.setattr(failure_groups, "GROUPS_MAX", 0)
     served.core.submit(count=6)
     for number in range(4):

@@ -11,11 +11,10 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_api, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.filters import add_filters, filters_to_query
-from trimast.cli.job.listing import name_state
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.job.provenance import describe_provenance
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.output import Row, json_option
+from trimast.cli.output import Row, json_option, name_state
 from trimast.jobs.api import JobApi
 from trimast.jobs.report import advise_retry, describe_instances, describe_report
 from trimast.model.strings import pluralize, printable

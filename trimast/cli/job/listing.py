@@ -12,7 +12,13 @@ import click
 
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.job.filters import add_filters, filters_to_query
-from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
+from trimast.cli.output import (
+    completed_option,
+    format_empty_listing,
+    json_option,
+    name_state,
+    print_rows,
+)
 from trimast.model.units import format_duration
 from trimast.net.client.api_client import PAGE_ITEMS, ApiClient, quote_name
 from trimast.net.client.responses import ClusterSummary, JobExplanation, JobRow
@@ -71,11 +77,6 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
     )
     if footer:
         click.echo(footer)
-
-
-def name_state(job: JobRow) -> str:
-    """Return the state of a job as people read it."""
-    return "preparing" if job.get("is_preparing") else job["state"]
 
 
 def _fetch_screenful(api: ApiClient, query: Mapping[str, Any]) -> tuple[list[JobRow], str]:

@@ -494,7 +494,7 @@ class InstanceOutput(TypedDict):
     error: str
     item: str
 
-# trimast.master.views.jobs.rows.InstanceRow
+# trimast.master.views.jobs.instance_rows.InstanceRow
 class InstanceRow(TypedDict):
     number: int
     task_id: str
@@ -542,7 +542,7 @@ class JobDefinition(TypedDict):
     may_control: bool
     qualified_name: NotRequired[str]
 
-# trimast.master.views.jobs.rows.JobDetails
+# trimast.master.views.jobs.details.JobDetails
 class JobDetails(TypedDict):
     job: JobRow
     instances: list[InstanceRow]
@@ -1032,7 +1032,7 @@ class Scarcity(TypedDict):
     count: int
     error: str
 
-# trimast.master.views.jobs.rows.Schedule
+# trimast.master.views.jobs.details.Schedule
 class Schedule(TypedDict):
     next_run_ms: int | None
     runs: list[JobRow]

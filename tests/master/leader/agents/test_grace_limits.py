@@ -11,7 +11,7 @@ from trimast.master.leader.run_orders import run_task
 from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
-from trimast.master.views.jobs.rows import job_details
+from trimast.master.views.jobs.details import job_details
 from trimast.model.agent_link import KillTask, LinkId, RunTask
 from trimast.model.ids import JobName
 

@@ -12,7 +12,7 @@ from trimast.master.registry.checkpoints.rounds import MemberCopy, RecordCopyRou
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.server import copy_rounds
 from trimast.master.server.copy_rounds import CopyRounds
-from trimast.master.views.jobs.rows import job_details
+from trimast.master.views.jobs.details import job_details
 from trimast.model.jobs.checkpoints import (
     CheckpointId,
     RoundReport,

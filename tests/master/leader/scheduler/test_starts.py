@@ -24,7 +24,7 @@ from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
-from trimast.master.views.jobs.rows import open_instances
+from trimast.master.views.jobs.instance_rows import open_instances
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused

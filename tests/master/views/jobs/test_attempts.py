@@ -9,7 +9,7 @@ from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import Instance
 from trimast.master.registry.records import AgentState
 from trimast.master.views.jobs.attempts import InstanceStates, locate_attempt, locate_outputs
-from trimast.master.views.jobs.rows import instance_row
+from trimast.master.views.jobs.instance_rows import instance_row
 
 
 def test_only_instances_that_have_begun_are_running() -> None:

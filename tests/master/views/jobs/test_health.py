@@ -8,9 +8,10 @@ from tests.harness.leader.led_cluster import WALL_OFFSET_MS
 from tests.harness.master.gauges import export_gauges
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
 from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.jobs.details import job_details
 from trimast.master.views.jobs.explanations import explanation
 from trimast.master.views.jobs.health import CRASH_LOOP_FAILURES, FAILING_JOBS_MAX, summarize_jobs
-from trimast.master.views.jobs.rows import job_details, job_row
+from trimast.master.views.jobs.rows import job_row
 from trimast.model.ids import JobName
 from trimast.model.status import FailingJob, FailureKind, JobSummary, WaitingJob
 from trimast.model.task_lifecycle import TaskState

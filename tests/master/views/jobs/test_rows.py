@@ -12,9 +12,11 @@ from tests.harness.leader.recorded_attempts import a_job_with
 from tests.harness.leader.service_addresses import WEB, a_service, addresses, report
 from trimast.master.registry.jobs.records import CronState, Instance, Outgoing, StopReason
 from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.jobs.details import job_details
 from trimast.master.views.jobs.explanations import explanation, warnings_about
+from trimast.master.views.jobs.instance_rows import instance_row
 from trimast.master.views.jobs.resource_holders import holder_of
-from trimast.master.views.jobs.rows import Calls, instance_row, job_details, job_row
+from trimast.master.views.jobs.rows import Calls, job_row
 from trimast.model.agent_link import Pong, TaskSample
 from trimast.model.ids import JobName, TaskId
 from trimast.model.status_update import CallCounts, RunSummary
