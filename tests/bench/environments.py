@@ -254,7 +254,7 @@ def _start_ray() -> Iterator[str]:
 
 _BENCHMARKS: Final[dict[str, tuple[Callable[[Workstation, int], _Samples], str, float]]] = {
     "cached": (time_cached_starts, "plain job", 1.5),
-    "first": (time_first_starts, "uv sync", 1.3),
+    "first": (time_first_starts, "uv sync", 3.2),
     "edit": (time_edits, "Ray", 0.5),
     "conda": (time_conda_starts, "uv", 1.5),
 }

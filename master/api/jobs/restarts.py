@@ -4,7 +4,7 @@ from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Call
 from trimast.master.leader.services.replacements import can_move
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.model.jobs.leases import writes_outside_sandbox
+from trimast.model.jobs.leases import writes_without_lease
 
 
 def validate_restart(call: Call, job: JobRecord, name: str) -> str | None:
@@ -28,8 +28,7 @@ def check_move(call: Call, job: JobRecord, name: str, number: int) -> None:
     if error := validate_restart(call, job, name):
         raise ApiError(409, f"cannot move {instance}: {error}")
     agent_id = call.registry.task_of_instance(job.info.name, number).agent_id
-    lacks_lease = job.info.policy.lost_after_ms is None and writes_outside_sandbox(job.info)
-    if lacks_lease and agent_id in call.leader.state.agents.outages:
+    if writes_without_lease(job.info) and agent_id in call.leader.state.agents.outages:
         remedy = f"if its machine is gone, an operator runs: trimast agent remove {agent_id}"
         raise ApiError(409, f"{instance} may still write to its shared directory; {remedy}")
     if job.info.run.claims:

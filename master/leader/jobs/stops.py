@@ -35,7 +35,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.checkpoints import DEFAULT_LOST_AFTER_MS, LOST_AFTER_COPY_MS
 from trimast.model.jobs.info import JOBS, InstanceId
-from trimast.model.jobs.leases import writes_outside_sandbox
+from trimast.model.jobs.leases import writes_without_lease
 from trimast.model.refusal import Refused
 
 STOPPED_MAX: Final = 500
@@ -330,8 +330,7 @@ def _find_patience_ms(registry: RegistryState, job: JobRecord, task: TaskRecord)
     if instance is not None and instance.stopping is StopReason.MOVED:
         if patience_ms is not None:
             return min(patience_ms, MOVED_PATIENCE_MS)
-        # It holds no lease, so a successor could write beside it.
-        return None if writes_outside_sandbox(job.info) else MOVED_PATIENCE_MS
+        return None if writes_without_lease(job.info) else MOVED_PATIENCE_MS
     if patience_ms == DEFAULT_LOST_AFTER_MS and has_copy_elsewhere(registry, task):
         return LOST_AFTER_COPY_MS
     return patience_ms

@@ -20,10 +20,15 @@ def needs_lease(job: JobInfo) -> bool:
     policy = job.policy
     if policy.is_service or policy.is_at_most_once or policy.lost_after_ms is None:
         return False
-    return writes_outside_sandbox(job)
+    return _writes_outside_sandbox(job)
 
 
-def writes_outside_sandbox(job: JobInfo) -> bool:
+def writes_without_lease(job: JobInfo) -> bool:
+    """Return whether an attempt on a lost agent could write beside a successor for any time."""
+    return job.policy.lost_after_ms is None and _writes_outside_sandbox(job)
+
+
+def _writes_outside_sandbox(job: JobInfo) -> bool:
     run = job.run
     if has_writable_volume(run.template):
         return True
