@@ -2,7 +2,7 @@
 # Runs in each instance of a job with `nodes`: the first one runs the command, and the others wait for its exit.
 #
 # nodes.py puts this program into the task's environment, and defines `_key_file` and `_lost_code`. The name under which
-# the program is called selects its function; see the end. It needs nothing but bash and coreutils.
+# the program is called selects its function; see the end. It needs bash, coreutils, find, flock and tar.
 set +eu +o pipefail
 # The sandbox has one path on all nodes.
 _state=${TRIMAST_NODE_STATE:-$MESOS_SANDBOX/.trimast-node}
@@ -44,6 +44,7 @@ _start() {
     [[ -z $_prefix ]] || ln -s "$_prefix" "$_state/environment" || exit
     printf '#!/bin/bash\n%s\n' "$TRIMAST_NODE_RUNTIME" >"$_state/trimast-rsh" || exit
     chmod +x "$_state/trimast-rsh" && ln -s trimast-rsh "$_state/trimast-node" || exit
+    ln -s trimast-rsh "$_state/trimast-update" && _list_files >"$_state/initial" || exit
     IFS=, read -ra _tasks <<<"$TRIMAST_NODE_TASKS"
     for _node in "${!_hosts[@]}"; do
         echo "${_hosts[_node]}:${_tasks[_node]}" >>"$_state/mpich-hosts"
@@ -52,6 +53,37 @@ _start() {
     # After the exec, /proc has the initial environment of this node. A file would put secrets on the disk.
     exec "$_state/trimast-node" "$@"
 }
+
+# Prints the sorted paths in the sandbox that pass the given tests of `find`, except those that belong to one node.
+_list_files() (
+    local _path _own=(-path ./stdout -o -path ./stderr -o -path './.trimast*')
+    cd "$MESOS_SANDBOX" || exit
+    while read -r _path; do
+        [[ $_path != "$MESOS_SANDBOX"/* ]] || _own+=(-o -path ".${_path#"$MESOS_SANDBOX"}")
+    done < <(echo "$TRIMAST_CHECKPOINT" && cut -d ' ' -f 5 /proc/self/mountinfo)
+    find . -mindepth 1 \( "${_own[@]}" \) -prune -o "$@" -print0 | LC_ALL=C sort -z
+)
+
+# trimast-update NODE
+#
+# Runs before tasks start on another node, where they would silently read the old version of a file that came with the
+# job. It sends the changes to such files, and the new directories, links and programs.
+_update_node() (
+    local _stamp=$_state/updated.$1 _changes=$_state/changes.$1
+    ((TRIMAST_TASK_NUMBER == 0 && $1 != 0)) || exit 0
+    cd "$MESOS_SANDBOX" && exec 9>"$_stamp.lock" && flock 9 || exit
+    [[ -e $_stamp ]] || touch -r "$_state/initial" "$_stamp"
+    touch "$_stamp.next" || exit
+    {
+        _list_files -cnewer "$_stamp" \( -type d -o -type l -o -type f -perm -u+x \)
+        _list_files -cnewer "$_stamp" -type f ! -perm -u+x | LC_ALL=C comm -z12 - "$_state/initial"
+    } >"$_changes" || exit
+    if [[ -s $_changes ]]; then
+        tar -c --null --no-recursion --ignore-failed-read --warning=none -T "$_changes" |
+            "$TRIMAST_RSH" "$1" tar -xp --warning=none 9>&- || _fail "cannot send the changed files to node $1"
+    fi
+    mv "$_stamp.next" "$_stamp"
+)
 
 # trimast-rsh NODE COMMAND...
 #
@@ -72,6 +104,8 @@ _print_changed_environment() {
         [[ ! $_name =~ ^[A-Za-z][A-Za-z0-9_]*$ || -v $_name ]] || echo "unset $_name"
     done
     declare -fx
+    umask -p
+    echo "ulimit -S -s $(ulimit -S -s) -n $(ulimit -S -n) 2>/dev/null"
 }
 
 # Prints further variables for the ranks on the node $1, if the command $2 is the daemon of an mpiexec.
@@ -125,6 +159,7 @@ _rsh() {
     [[ $_node || ! -f $_state/names/${1%%.*} ]] || _node=$(<"$_state/names/${1%%.*}")
     [[ $_node ]] || _fail "$1 is not a node of this job, which has $TRIMAST_NODE_HOSTS"
     shift
+    [[ $* != *hydra_pmi_proxy* && $* != *[op]rted\ * ]] || _update_node "$_node" || exit 127
     # The processes on the other node get a stop signal there, and need this connection until they have exited.
     trap '' "${_stop_signals[@]}"
     _script=$(_print_changed_environment) || _fail "cannot read the initial environment of this node"
@@ -175,6 +210,7 @@ _watch() {
     echo watched >&3
     echo "ready ${HOSTNAME%%.*}"
     read -r _request || return
+    _list_files -type f -cnewer "$_state/initial" | head -zn 100 | tr '\n\0' '?\n' | sed 's/^/wrote /'
     echo left
     [[ $_request != release ]] || echo released >&3
 }
@@ -194,11 +230,21 @@ _hold() {
     exit 1
 }
 
+# Says once that the command has not seen the file $2 of the node $1, since scripts often expect a shared disk.
+_mention_file() {
+    mkdir "$_state/mentioned" 2>/dev/null || return
+    echo "trimast: files such as $2 were only on node $1, so the command did not see them; they are results of instance $1" >&2
+}
+
 # Turns the output of the `_watch` on the node $1 into events.
 _report_watch() {
     local _event _name
     trap '' "${_stop_signals[@]}"
     while read -r _event _name; do
+        if [[ $_event == wrote ]]; then
+            [[ -e $MESOS_SANDBOX/$_name ]] || _mention_file "$1" "${_name#./}"
+            continue
+        fi
         [[ -z $_name || -e $_state/names/$_name ]] || echo "$1" >"$_state/names/$_name"
         echo "$_event $1"
         [[ $_event != left ]] || return
@@ -270,6 +316,7 @@ case ${0##*/} in
 trimast-start) _start "$@" ;;
 trimast-serve) _serve ;;
 trimast-rsh) _rsh "$@" ;;
+trimast-update) _update_node "$1" ;;
 trimast-node)
     trap 'rm -rf "$_state"' EXIT
     echo $$ >"$_state/pid"

@@ -110,7 +110,9 @@ def test_a_script_compiles_a_program_and_broadcasts_it(
 @pytest.mark.parametrize(
     ("body", "remedy"),
     [
-        ("mpicc.mpich sum.c -o a; srun ./a", "with sbcast"),
+        ("mpicc.mpich sum.c -o /tmp/a; srun /tmp/a", "with sbcast"),
+        ("srun -o all.log -e %t.log hostname", "each node would get a part of all.log"),
+        ("srun sh -c '[ $SLURM_PROCID != 3 ]'", "task 3 on node 1 (agent-"),
         ("mpicc.mpich sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "use srun --mpi=pmix"),
         ("mpicc.openmpi sum.c -o a; sbcast a a; srun sh -c 'exec ./a'", "MPI has not started"),
         ("mpicc.mpich sum.c -o a; sbcast a a; mpiexec.openmpi ./a", "mpiexec of MPICH"),
@@ -162,6 +164,30 @@ def test_a_built_environment_has_one_path_on_all_nodes(cluster: NodeCluster) -> 
     run = "UV_OFFLINE=1 trimast run --nodes 2 --gpus 1 --project . --requirements wheels.txt"
     lines = cluster.read(f"cd ../built; {run} -- sh -ec '{steps}'").splitlines()
     assert sorted(line[:5] for line in lines) == ["0 1", "0 2 3", "1 1", "1 2 3"]
+
+
+@pytest.mark.parametrize("launcher", ["srun", "mpiexec", "mpiexec.openmpi"])
+def test_tasks_get_what_the_script_has_changed(cluster: NodeCluster, launcher: str) -> None:
+    body = f"""
+        mkdir out; mpicc{launcher.partition("mpiexec")[2]} sum.c -o out/sum; {launcher} out/sum
+        umask 077; ulimit -S -s 4096
+        for word in first second; do
+            echo $word >sum.py; {launcher} sh -c 'echo $(cat sum.py) $(umask) $(ulimit -s)'
+        done
+    """
+    sums = ["0 6", "1 6", "2 6", "3 6"]
+    changes = [*4 * ["first 0077 4096"], *4 * ["second 0077 4096"]]
+    assert run_script(cluster, body, with_tools(MPICH)) == [*sums, *changes]
+
+
+def test_only_the_first_node_needs_the_outputs(cluster: NodeCluster) -> None:
+    run = f"trimast run --nodes 2 {PLAIN} --name parts --outputs 'part*' --outputs model -- sh -c"
+    result = cluster.run(f"{run} 'touch model; srun -o part%t hostname'")
+    assert result.code == 0, result.err
+    assert "files such as part1 were only on node 1" in result.err
+    assert "part1" in cluster.read("trimast job fetch parts ../parts; find ../parts")
+    assert cluster.run(f"{run} 'srun -o part%t hostname'").code != 0
+    assert json.loads(cluster.run("trimast job show parts --json").out)["job"]["state"] == "failed"
 
 
 def test_tasks_get_their_ranks_their_gpus_and_all_input(cluster: NodeCluster) -> None:

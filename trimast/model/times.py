@@ -57,6 +57,8 @@ def _parse_slurm_time(text: str, now: datetime) -> datetime | None:
         with suppress(ValueError):
             today = datetime.combine(now, time.strptime(text, pattern))
             return today if today > now else today + timedelta(days=1)
+    if text.isdecimal() and len(text) != len("MMDDYY"):
+        return None  # `strptime` would read 1830 as a day in 2030.
     for pattern in _DATE_FORMATS:
         with suppress(ValueError):
             return datetime.strptime(text, pattern)  # noqa: DTZ007 - The caller adds the zone.

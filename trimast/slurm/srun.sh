@@ -245,6 +245,9 @@ _run_task() {
     fi
     _code=$?
     rm -f "$_state/pids/$_name"
+    if ((_code)) && [[ $TRIMAST_NODE_HOSTS && ! -e $TRIMAST_NODE_STATE/stopping ]]; then
+        echo "trimast: srun: task $1 on node $_own_node ($HOSTNAME) has exited with code $_code" >&2
+    fi
     if ((_code && _kills_on_failure)); then _broadcast_signal KILL "task.$_step."; fi
     return $_code
 }
@@ -260,6 +263,7 @@ _on_step_node() {
         _enter_node "$1"
         "$_function"
     else
+        "$TRIMAST_NODE_STATE/trimast-update" "${_nodes[$1]}" </dev/null || return
         _run_on "${_nodes[$1]}" srun _continue_step "$(_describe_step _function)" _on_step_node "$1"
     fi
 }
@@ -395,12 +399,16 @@ _create_task_files() {
 
 # Empties the output files of a step. As in Slurm, a file that all tasks share is written on the node of srun.
 _prepare_step_streams() {
-    local _per_task='%[0-9]*[tnN]'
+    local _per_task='%[0-9]*[tnN]' _pattern
     [[ $_input != all ]] || _input=
     [[ $_input != none ]] || _input=/dev/null
     [[ $_output != none ]] || _output=/dev/null
     [[ $_error != none ]] || _error=/dev/null
     if [[ $_output$_error$_input =~ $_per_task ]]; then
+        for _pattern in "$_output" "$_error"; do
+            ((_node_count == 1)) || [[ ${_pattern:-/dev/null} == /dev/null || $_pattern =~ $_per_task ]] ||
+                _refuse "each node would get a part of $_pattern; put %t into its name too, or redirect that stream of srun"
+        done
         _on_step_nodes _create_task_files </dev/null || exit
     elif ((_node_count > 1 || _nodes != _own_node)); then
         _create_output_files

@@ -39,7 +39,7 @@ from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.gangs import NODE_KEY
-from trimast.model.jobs.info import JOBS, ports_of_launch
+from trimast.model.jobs.info import JOBS, InstanceId, ports_of_launch
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
@@ -315,6 +315,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         gpus=gpus,
         gpu_slot=run.gpu_slot,
         needs_lease=run.needs_lease,
+        is_further_node=options.node_tasks > 0 and InstanceId.parse(info.task_id).number > 0,
         results=run.results,
         checkpoint=run.checkpoint,
         kill_signal=int(Signals[options.kill_signal]),

@@ -208,6 +208,7 @@ class TaskMetadata(Value):
         mapped_ports: Pairs of a TCP port of the agent and the port on the bridge that it leads to.
         gpu_slot: The slot of its share of a GPU, or 0. Live tasks of one slot have the same GPU.
         needs_lease: See `RunTask`.
+        is_further_node: True if its job has `nodes`, and another instance runs the command.
     """
 
     boot_id: str = ""
@@ -234,6 +235,7 @@ class TaskMetadata(Value):
     checkpoint: CheckpointPlan | None = None
     gpu_slot: int = 0
     needs_lease: bool = False
+    is_further_node: bool = False
 
 
 NO_METADATA: Final = TaskMetadata()

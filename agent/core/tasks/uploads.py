@@ -119,10 +119,11 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
     assert end is not None
     assert plan is not None
     has_succeeded = end.state is TaskState.FINISHED
+    missing = () if task.metadata.is_further_node else event.missing
     problems: list[str] = []
-    if has_succeeded and event.missing:
+    if has_succeeded and missing:
         problems.append(
-            f"no file in its sandbox matches the output {event.missing[0][:100]!r}; write it below "
+            f"no file in its sandbox matches the output {missing[0][:100]!r}; write it below "
             "$MESOS_SANDBOX, or correct --outputs"
         )
     if event.error:
@@ -142,7 +143,7 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
     if has_succeeded and problems:
         end = replace(end, state=TaskState.FAILED, reason=StatusReason.COMMAND_EXECUTOR_FAILED)
         # A kill limits the time for the upload, so the error is not the task's failure.
-        if task.kill is not None and not event.missing:
+        if task.kill is not None and not missing:
             if task.kill.reports_killed:
                 end = replace(end, state=TaskState.KILLED, reason=None)
             else:

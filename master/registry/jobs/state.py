@@ -181,7 +181,8 @@ class JobsState:
             if (name in self.instances and self.number_running(name)) or self.is_copying(record):
                 return JobState.RUNNING
             return JobState.WAITING
-        if record.cancelled:
+        # The failure of one node cancels the others.
+        if record.cancelled and not (record.failed and record.info.policy.has_nodes):
             return JobState.CANCELLED
         if record.failed:
             return JobState.FAILED

@@ -67,7 +67,9 @@ def test_a_begin_gets_the_local_zone(given, expected: str) -> None:
     assert resolved == datetime.fromisoformat(expected).astimezone()
 
 
-@pytest.mark.parametrize("text", ["", "soon", "now+", "now+999999999weeks", "25:00", "now-1hour"])
+@pytest.mark.parametrize(
+    "text", ["", "soon", "now+", "now+999999999weeks", "25:00", "now-1hour", "1830"]
+)
 def test_an_invalid_begin_gets_examples(text: str) -> None:
     with pytest.raises(ValueError, match="examples: 18:00"):
         resolve_begin(text, MONDAY_NOON)
