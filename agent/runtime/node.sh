@@ -56,7 +56,7 @@ _start() {
 
 # Prints the sorted paths in the sandbox that pass the given tests of `find`, except those that belong to one node.
 _list_files() (
-    local _path _own=(-path ./stdout -o -path ./stderr -o -path './.trimast*')
+    local _path _own=(-path ./stdout -o -path ./stderr -o -path './.trimast*' -o -path ./.tmp -o -path ./.cache)
     cd "$MESOS_SANDBOX" || exit
     while read -r _path; do
         [[ $_path != "$MESOS_SANDBOX"/* ]] || _own+=(-o -path ".${_path#"$MESOS_SANDBOX"}")
@@ -150,8 +150,8 @@ _receive_output() {
 _rsh() {
     local _number _key _script _agent _sender _code _host=${TRIMAST_NODE_AGENT%:*}
     _node=
-    # MPICH would wait forever for a proxy that cannot start.
-    [[ $* != *hydra_pmi_proxy* ]] || trap '(($? != 127)) && [[ $_node ]] || kill -KILL $PPID' EXIT
+    # MPICH would wait forever for a proxy that cannot start. It gets a moment to print the cause.
+    [[ $* != *hydra_pmi_proxy* ]] || trap '(($? != 127)) && [[ $_node ]] || { sleep 1; kill -KILL $PPID; }' EXIT
     while [[ $1 == -* ]]; do shift; done
     for _number in "${!_hosts[@]}"; do
         if [[ -z $_node && ($1 == "$_number" || $1 == "${_hosts[_number]}") ]]; then _node=$_number; fi
