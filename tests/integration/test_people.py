@@ -44,7 +44,7 @@ CONTROLLING: Final = (
 )
 CONDITIONAL: Final = (
     *("job fetch", "job results", "job forward", "task attach .0", "job move .0", "job scale 2"),
-    *("job pull", "job rollback", "job forget", "task kill .0", "job wait"),
+    *("job pull", "job rollback", "job forget", "task kill .0", "job wait", "job trigger"),
 )
 """These block, or need another kind of job. Their routes are in the table of routes."""
 

@@ -25,14 +25,19 @@ from trimast.model.policy import DEFAULTS
 BARE = ("--project", "none", "--requirements", "none")
 
 
+LATER_SECRETS = {"mail_credentials": b"prod hunter2", "chat_webhooks": b"ops https://127.0.0.1:1/"}
+
+
 def choose_policy(directory: Path) -> list[str]:
-    """Return options that give every setting but `place_jobs` another value than its default."""
+    """Return options that give every setting that a template may have another value than its default."""
     values = {name: str(value + 1) for name, value in DEFAULTS.items() if type(value) is int}
     values |= {"job_order": "age", "preempt": "true", "backup_interval_ms": "2s"}
     values |= {"drill_schedule": "0 0 29 2 *", "drill_kinds": "stall-disk"}
     values |= {"shared_zookeeper_port": "2181", "shared_dns_port": "8600"}
     values |= {"shared_dns_forward": "127.0.0.1:8601", "shared_host_names": "prod.example.org"}
     values["shared_jsonp_origins"] = "https://prod.example.org"
+    values |= {"mail_server": "smtp://127.0.0.1:1", "mail_from": "prod@example.org"}
+    values["notify_ca_file"] = "/etc/ssl/certs/ca-certificates.crt"
     for name in ("results", "backup_store"):
         (directory / name).mkdir()
         values[name] = (directory / name).as_uri()
@@ -92,6 +97,9 @@ def test_the_cluster_stays_the_same(tmp_path: Path, size: int, generations: int)
         )
         assert eventually(starts.exists)
         group.run("config", "set", "place_jobs", "false")
+        for name, text in LATER_SECRETS.items():
+            write_private(tmp_path / name, text)
+            group.run("config", "set", name, str(tmp_path / name))
         policy = json.loads(group.run("config", "--json"))
         assert [row["name"] for row in policy if row["value"] == row["default"]] == []
         audit = group.run("audit", "--last", "0")

@@ -104,6 +104,9 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "RunningJobs/JoinRound": lambda _: agent_link_pb2.JoinRoundRequest(
         agent_id="a1", report=agent_link_pb2.RoundReport(step="ready")
     ),
+    "RunningJobs/AwaitGang": lambda _: agent_link_pb2.AwaitGangRequest(
+        agent_id="a1", task_id="job.0.0"
+    ),
     "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
     "Content/Survey": lambda _: content_pb2.SurveyRequest(names=["0" * 64]),
 }

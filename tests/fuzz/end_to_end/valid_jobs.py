@@ -79,6 +79,10 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": "true", "calls": 3, "oom_policy": "continue", "final_exit_codes": [42]},
     {"command": "sleep 5", "service": True, "scale": {"min": 1, "max": 2, "cpu": 0.5}},
     {"image": "busybox", "args": ["true"], "publish": [8000], "volumes": ["/nowhere:/data:ro"]},
+    {"command": "true", "nodes": 2, "ntasks": 3},
+    {"command": "sleep 5", "service": True, "every_agent": True},
+    {"command": "true", "replace": True, "begin": "2020-01-01T00:00:00Z"},
+    {"command": "true", "notify": ["ann@example.org"], "notify_on": ["fail"]},
     {"command": "true", "secrets": ["PASSWORD"]},
     {
         "command": "true",
