@@ -29,7 +29,7 @@ LATER_SECRETS = {"mail_credentials": b"prod hunter2", "chat_webhooks": b"ops htt
 
 
 def choose_policy(directory: Path) -> list[str]:
-    """Return options that give every setting that a template may have another value than its default."""
+    """Return options that change every setting that a template may have, but `place_jobs`."""
     values = {name: str(value + 1) for name, value in DEFAULTS.items() if type(value) is int}
     values |= {"job_order": "age", "preempt": "true", "backup_interval_ms": "2s"}
     values |= {"drill_schedule": "0 0 29 2 *", "drill_kinds": "stall-disk"}
