@@ -65,7 +65,7 @@ def run_with_log(station: Station, lines: int) -> Results:
 @cache
 def run_jobs(station: Station, count: int) -> None:
     """Make sure that this many jobs with different names have run."""
-    jobs = f"(dict(name=f'row{{n}}', command=['true'], cpus=0.25) for n in range({count}))"
+    jobs = f"(dict(name=f'r{count}-{{n}}', command=['true'], cpus=0.25) for n in range({count}))"
     station.python(f"from trimast.jobs import wait_all; wait_all(submit_all({jobs}))")
 
 
