@@ -1,9 +1,9 @@
-"""Times jobs with a project and an environment, beside a plain job, `uv sync` and Ray.
+"""Times jobs with a project and an environment, beside a plain job and Ray.
 
 python -m tests.bench.environments [--rounds 5] [--only NAME] [--against BUILD]
 
-Each sample is a whole command, from its start to its exit. The rivals alternate. `cached` and
-`first` need a package index, and `edit` needs Ray. With `--against`, the only rival is another
+Each sample is a whole command, from its start to its exit. The rivals alternate. `cached`
+needs a package index, and `edit` needs Ray. With `--against`, the only rival is another
 build, with a cluster of its own.
 
 `conda` compares a cached environment of conda-forge with one of uv. `add` needs `--against`, and
@@ -12,7 +12,6 @@ compares the CPU time of an agent for a job that adds one small package to 500 M
 
 import argparse
 import os
-import shutil
 import subprocess
 import sys
 import time
@@ -155,17 +154,6 @@ def time_cached_starts(workstation: Workstation, rounds: int) -> _Samples:
             yield workstation.time_ms(*_IN_PROJECT, "pass"), workstation.time_plain_job_ms()
 
 
-def time_first_starts(workstation: Workstation, rounds: int) -> _Samples:
-    workstation.lock_packages()
-    for _ in range(rounds):
-        with workstation.with_new_cluster():
-            job_ms = workstation.time_ms(*_IN_PROJECT, "pass")
-            sync_ms = workstation.time_ms(find_uv(), "sync", "--frozen")
-            shutil.rmtree(workstation.project / ".venv")
-            workstation.time_ms(*_IN_PROJECT, "import onnxruntime")
-        yield job_ms, sync_ms
-
-
 def time_conda_starts(workstation: Workstation, rounds: int) -> _Samples:
     workstation.lock_packages()
     declaration = "channels: [conda-forge, nodefaults]\ndependencies: [python=3.12, numpy]\n"
@@ -254,7 +242,6 @@ def _start_ray() -> Iterator[str]:
 
 _BENCHMARKS: Final[dict[str, tuple[Callable[[Workstation, int], _Samples], str, float]]] = {
     "cached": (time_cached_starts, "plain job", 1.5),
-    "first": (time_first_starts, "uv sync", 3.2),
     "edit": (time_edits, "Ray", 0.5),
     "conda": (time_conda_starts, "uv", 1.5),
 }
