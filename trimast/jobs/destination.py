@@ -4,6 +4,7 @@ Files are downloaded to a staging directory, and moved into place only after all
 receipt in the directory tells the copies of a job's files from the files of others.
 """
 
+import errno
 import filecmp
 import json
 import os
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from trimast.jobs.locations import JobLocations
-from trimast.jobs.receipts import RECEIPT, REPLACED, Copy, read_receipt
+from trimast.jobs.receipts import RECEIPT, REPLACED, STAGING, Copy, read_receipt
 from trimast.net.client.responses import JobRow
 
 PATHS_SHOWN: Final = 3
@@ -36,6 +37,17 @@ def find_origins(found: JobLocations) -> dict[str, Origin]:
         if location.attempt is not None
         for number in location.numbers
     }
+
+
+def _replace(source: str, target: str) -> None:
+    """Move a file or a directory, also through a user's link to another file system."""
+    try:
+        os.replace(source, target)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        with tempfile.TemporaryDirectory(prefix=STAGING, dir=os.path.dirname(target)) as beside:
+            os.replace(shutil.move(source, beside), target)
 
 
 class Destination:
@@ -77,7 +89,7 @@ class Destination:
                 " directory for the results"
             )
         self.directory.mkdir(parents=True, exist_ok=True)
-        self.staging = Path(tempfile.mkdtemp(prefix=".trimast-staging-", dir=self.directory))
+        self.staging = Path(tempfile.mkdtemp(prefix=STAGING, dir=self.directory))
         return self
 
     def __exit__(self, *_error: object) -> None:
@@ -124,7 +136,12 @@ class Destination:
         for path in (superseded | obstacles) - staged.keys():
             (self.directory / path).unlink(missing_ok=True)
             self._receipt.pop(path, None)
-        self._move(staged)
+        try:
+            self._move(staged)
+        except OSError as error:
+            if warning is None:
+                raise
+            raise OSError(f"{error}; {warning}") from error
         if foreign:
             return f"the output of {self._name} was copied, but is {mixture}"
         return warning
@@ -231,7 +248,7 @@ class Destination:
             if entry.is_dir(follow_symlinks=False) and os.path.isdir(target):
                 self._move_entries(f"{path}/")
             else:
-                os.replace(entry, target)
+                _replace(entry.path, target)
 
     def _describe(self, path: str, origin: Origin) -> Copy:
         status = os.lstat(path)

@@ -16,7 +16,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
 from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
-from trimast.jobs.receipts import RECEIPT, REPLACED, Copy, read_receipt
+from trimast.jobs.receipts import RECEIPT, REPLACED, STAGING, Copy, read_receipt
 from trimast.jobs.selection import ANSWERS, Cause, Omission, Selection
 from trimast.jobs.shared_steps import run_once
 from trimast.model.units import MIB, format_mib
@@ -160,6 +160,8 @@ class ProjectWalk:
             if not may_be_source or child.name.startswith("."):
                 return False
         if child.name in (".git", "__pycache__", RECEIPT, REPLACED, ANSWERS):
+            return False
+        if child.name.startswith(STAGING):
             return False
         if self.exclude and is_excluded(name, self.exclude):
             return False

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 RECEIPT: Final = ".trimast-fetched"
 REPLACED: Final = ".trimast-replaced"
 """The directory with the earlier contents of the files that were replaced in place."""
+STAGING: Final = ".trimast-staging-"
+"""The prefix of the directories with unfinished downloads, which a killed process leaves."""
 
 
 class Copy(NamedTuple):

@@ -55,7 +55,7 @@ COMMON_OPTIONS: Final = {
 OPTION_GROUPS: Final = {
     "Job": "--name --replace --label --wait --json --dry-run --check-index --owner",
     "Command": "--env --secret --cwd --user --clean --tty --no-stdin",
-    "Resources": "--cpus --memory --memory-limit --oom-policy --gpus --resources",
+    "Resources": "--cpus --memory --memory-limit --oom-policy --gpus --resources --nodes",
     "Job arrays and sweeps": "--count --array --each-line --each-row --grid --max-parallel --gang",
     "Input files": "--project --file --exclude --uri --input-from",
     "Python packages": "--requirements --extra --group --python-version",
