@@ -1,12 +1,13 @@
 """Builds the order that tells an agent to run a task."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.grace_periods import limit_grace
+from trimast.master.leader.jobs.gangs import list_members
 from trimast.master.leader.jobs.leases import holds_lease
 from trimast.master.leader.results.inputs import with_first_holders
 from trimast.master.leader.state import LeaderState
@@ -22,7 +23,6 @@ from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import TaskKey
 from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.context import (
     COMMIT_VARIABLE,
@@ -31,15 +31,7 @@ from trimast.model.jobs.context import (
     encode_context,
 )
 from trimast.model.jobs.gangs import NODE_KEY
-from trimast.model.jobs.info import (
-    JOBS,
-    JobInfo,
-    options_of,
-    outputs_of,
-    ports_of,
-    run_info,
-    task_id_of,
-)
+from trimast.model.jobs.info import JOBS, JobInfo, options_of, outputs_of, ports_of, run_info
 from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.provenance import find_commit
@@ -94,7 +86,7 @@ def _list_node_agents(state: LeaderState, job: JobRecord, task: TaskRecord) -> t
     if state.jobs.node_agents[0] != task.fence:
         registry = state.registry
         agents = []
-        for member in _list_members(registry, job, task.instance_id.attempt):
+        for member in list_members(registry, job, task.instance_id.attempt):
             if member is None:
                 agents.append("")
                 continue
@@ -102,14 +94,6 @@ def _list_node_agents(state: LeaderState, job: JobRecord, task: TaskRecord) -> t
             agents.append(f"{key}@{registry.agents[member.agent_id].info.http_address}")
         state.jobs.node_agents = task.fence, tuple(agents)
     return state.jobs.node_agents[1]
-
-
-def _list_members(
-    registry: RegistryState, job: JobRecord, attempt: int
-) -> Iterator[TaskRecord | None]:
-    """Yield the task of each instance of a gang, or None if that has already finished."""
-    for number in range(job.info.count):
-        yield registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, attempt)))
 
 
 def _host_of(state: LeaderState, agent: AgentRecord) -> str:
@@ -294,7 +278,7 @@ def peers_of(
         attempt: The attempt number, which all instances of a gang share.
     """
     found: list[str] = []
-    for task in _list_members(registry, job, attempt):
+    for task in list_members(registry, job, attempt):
         if task is None:
             found.append("")
             continue

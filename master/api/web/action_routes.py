@@ -5,6 +5,7 @@ The web UI makes a button of each entry, so it offers nothing that the API would
 
 import shlex
 from collections.abc import Iterator
+from typing import Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.strings import pluralize
 from trimast.model.task_lifecycle import TaskState
 
-_SCHEDULE_RESUMES = "Its schedule resumes. Skipped runs are not made up."
+_SCHEDULE_RESUMES: Final = "Its schedule resumes. Skipped runs are not made up."
 
 
 class Action(Struct, frozen=True):

@@ -226,8 +226,10 @@ class JobQueue:
             return False
         before = self.usage.replace(job, use)
         if self.ordering is QueuePolicy.SHARE:
-            uses = filter(None, (before, use))
-            payers = ((role, each.owner) for each in uses for role, _ in each.held)
+            payers: list[tuple[str, str]] = []
+            for changed in (before, use):
+                if changed is not None:
+                    payers += [(role, changed.owner) for role, _ in changed.held]
             for role, owner in dict.fromkeys(payers):
                 self._move_user(role, owner)
         return before is not None and has_shrunk(before, use)
