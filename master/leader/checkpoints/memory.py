@@ -6,12 +6,14 @@ from typing import NamedTuple
 
 from msgspec import Struct, field
 
+from trimast.master.registry.checkpoints.table import Group, Holders
 from trimast.master.registry.collections import add
 from trimast.model.agent_link import CopyCheckpoint, LinkId
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.checkpoints import CheckpointId
 
 InstanceKey = tuple[JobName, int]
+HoldersByJob = dict[JobName, set[Holders]]
 Steps = Iterator[tuple[LinkId, CopyCheckpoint] | None]
 
 
@@ -34,7 +36,7 @@ class EvacuationMemory(Struct):
         copies: The open orders; at most one for each instance.
         load: The number of open orders in which each agent takes part.
         paused_until_ms: The earliest time of the next order for recently copied instances.
-        without_target: The jobs whose checkpoints no agent could take in the last round.
+        without_target: The groups of checkpoints that no agent could take in the last round.
         failed_targets: The agents that have failed to copy for each job. Others are tried first.
     """
 
@@ -43,8 +45,11 @@ class EvacuationMemory(Struct):
     copies: dict[InstanceKey, OpenCopy] = field(default_factory=dict)
     load: Counter[AgentId] = field(default_factory=Counter)
     paused_until_ms: dict[InstanceKey, int] = field(default_factory=dict)
-    without_target: set[JobName] = field(default_factory=set)
+    without_target: HoldersByJob = field(default_factory=dict)
     failed_targets: dict[JobName, dict[AgentId, None]] = field(default_factory=dict)
+
+    def has_target(self, group: Group) -> bool:
+        return group.holders not in self.without_target.get(group.job, ())
 
     def open(self, copy: OpenCopy) -> None:
         self.copies[copy.id.job, copy.id.number] = copy

@@ -112,8 +112,8 @@ def find_need(state: LeaderState, agent_id: AgentId, checkpoint_id: CheckpointId
         return CheckpointNeed.NEEDED
     if _is_being_fetched(registry, agent_id, checkpoint_id, checkpoint):
         return CheckpointNeed.LEAVING
-    has_target = checkpoint_id.job not in state.evacuation.without_target
-    if has_target and depends_on(registry, Group(checkpoint_id.job, checkpoint.holders), agent_id):
+    group = Group(checkpoint_id.job, checkpoint.holders)
+    if state.evacuation.has_target(group) and depends_on(registry, group, agent_id):
         return CheckpointNeed.LEAVING
     return CheckpointNeed.NEEDED
 

@@ -6,7 +6,7 @@ A round is a generator, and the registry may change at each `yield`.
 from collections.abc import Generator
 from typing import Final
 
-from trimast.master.leader.checkpoints.memory import OpenCopy, Steps
+from trimast.master.leader.checkpoints.memory import HoldersByJob, OpenCopy, Steps
 from trimast.master.leader.checkpoints.queries import locate
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.holders.policy import find_target, needs_holder
@@ -18,7 +18,7 @@ from trimast.master.registry.checkpoints.table import Group, Holders
 from trimast.master.registry.collections import add_key, keep_newest
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.agent_link import CheckpointCopied, CopyCheckpoint
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 from trimast.model.jobs.checkpoints import CopyOutcome
 
 STEPS_MAX: Final = 200
@@ -58,11 +58,11 @@ def copy_checkpoints(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def _run_round(state: LeaderState) -> Steps:
     yield from _expire(state)
     unstored = state.registry.jobs.checkpoints.unstored
-    without_target: set[JobName] = set()
+    without_target: HoldersByJob = {}
     for name in list(unstored):
         for holders in list(unstored.get(name, ())):
             yield None
-            if name in unstored and name not in without_target:
+            if name in unstored:
                 yield from _copy_group(state, Group(name, holders), without_target)
     state.evacuation.without_target = without_target
 
@@ -83,7 +83,7 @@ def _expire(state: LeaderState) -> Steps:
         del memory.paused_until_ms[key]
 
 
-def _copy_group(state: LeaderState, group: Group, without_target: set[JobName]) -> Steps:
+def _copy_group(state: LeaderState, group: Group, without_target: HoldersByJob) -> Steps:
     """Order the copies that a group lacks, until its holder or all targets are busy."""
     memory = state.evacuation
     jobs = state.registry.jobs
@@ -118,7 +118,7 @@ def _find_target(
     job: JobRecord,
     holders: Holders,
     source: AgentId,
-    without_target: set[JobName],
+    without_target: HoldersByJob,
 ) -> Generator[None, None, AgentLink | None]:
     """Return an agent for a copy. If not even a busy one exists, add to `without_target`."""
     memory = state.evacuation
@@ -136,7 +136,7 @@ def _find_target(
         memory.failed_targets.pop(job.info.name, None)
         return (yield from find_target(state, job, holders, source, is_idle))
     if not (yield from find_target(state, job, holders, source, lambda _link: True)):
-        without_target.add(job.info.name)
+        without_target.setdefault(job.info.name, set()).add(holders)
     return None
 
 

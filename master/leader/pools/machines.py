@@ -20,7 +20,7 @@ from trimast.master.leader.pools.memory import Demand, UnstoredResults
 from trimast.master.leader.results.manifests import is_needed_for_manifest
 from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.checkpoints.copies import count_only_on
+from trimast.master.registry.checkpoints.copies import count_only_on, list_only_on
 from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.master.registry.cluster.agents import RemoveAgent
@@ -349,10 +349,10 @@ def _keeps_checkpoints(state: LeaderState, machine: PoolMachine, now_ms: int) ->
     registry = state.registry
     clock_ms = state.clock_ms(now_ms)
     has_time = clock_ms < machine.changed_at_ms + EVACUATION_MS
-    for name in count_only_on(registry, machine.id):
-        if has_time and name not in state.evacuation.without_target:
+    for group in list_only_on(registry, machine.id):
+        if has_time and state.evacuation.has_target(group):
             return True
-        if keeps_machine(registry, registry.jobs.records[name], machine, clock_ms):
+        if keeps_machine(registry, registry.jobs.records[group.job], machine, clock_ms):
             return True
     return False
 

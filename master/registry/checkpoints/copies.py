@@ -82,11 +82,15 @@ def depends_on(state: RegistryState, group: Group, agent_id: AgentId) -> bool:
     return not has_other_holder(state, group.holders, agent_id)
 
 
+def list_only_on(state: RegistryState, agent_id: AgentId) -> list[Group]:
+    """Return the groups that depend on this agent."""
+    groups = state.jobs.checkpoints.groups_on.get(agent_id, ())
+    return [group for group in groups if depends_on(state, group, agent_id)]
+
+
 def count_only_on(state: RegistryState, agent_id: AgentId) -> dict[JobName, int]:
     """Return how many checkpoints of each job depend on this agent. A drain waits for them."""
-    table = state.jobs.checkpoints
     counts = Counter[JobName]()
-    for group in table.groups_on.get(agent_id, ()):
-        if depends_on(state, group, agent_id):
-            counts[group.job] += len(table.members_of(group))
+    for group in list_only_on(state, agent_id):
+        counts[group.job] += len(state.jobs.checkpoints.members_of(group))
     return dict(counts)

@@ -316,6 +316,17 @@ def test_a_drain_is_complete_only_when_the_checkpoints_are_elsewhere() -> None:
     assert training.finish() == 6 * [(0, "")]
 
 
+def test_a_checkpoint_without_a_target_does_not_hold_up_the_others_of_its_job() -> None:
+    training = Training(A1, A2, count=2, strategy="spread")
+    training.order(JOB, JobAction.HOLD)
+    training.decide(DrainAgent(A2, Drain(0)))
+    holders = {task.agent_id: task.key.task_id for task in training.registry.tasks.values()}
+    training.exit(holders[A1])  # Only the drained agent lacks this checkpoint.
+    training.work(5)
+    assert not training.all_running
+    assert count_only_on(training.registry, A2) == {}
+
+
 def test_a_stopping_agent_stays_only_if_another_can_take_its_checkpoint() -> None:
     training = Training(A1)
     training.feed(StopAnnounced(training.current_link))
