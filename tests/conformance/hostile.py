@@ -53,16 +53,22 @@ def unharmed(served: Served) -> Iterator[None]:
     [led] = [master for master in served.cluster.masters if master.http == served.leader]
     assert led.process is not None
     process = psutil.Process(led.process.pid)
-    before = process.memory_info().rss
+    before = _measure_own_bytes(process)
     with neighbour(served.leader):
         yield
     assert process.is_running()
     assert process.status() != psutil.STATUS_ZOMBIE
-    growth = process.memory_info().rss - before
+    growth = _measure_own_bytes(process) - before
     assert growth < GROWTH_BYTES_MAX, growth
     # It still leads.
     status, _ = ask(served.leader, b"GET /state HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
     assert status == 200
+
+
+def _measure_own_bytes(process: psutil.Process) -> int:
+    """Return the resident memory, without the pages of libraries, which come and go."""
+    memory = process.memory_info()
+    return memory.rss - memory.shared
 
 
 def connect(address: str) -> socket.socket:

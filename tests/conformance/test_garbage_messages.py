@@ -33,6 +33,8 @@ def status_of(lone: Served, body: bytes, *, kind: str = "application/json") -> i
     ids=["arrays", "closed arrays", "objects", "closed objects", "inside"],
 )
 def test_11_deeply_nested_json_is_refused(lone: Served, body: bytes) -> None:
+    # The first of these requests fills the 8 MiB of the stack, which then stay resident.
+    assert status_of(lone, body) == 400
     with unharmed(lone):
         assert status_of(lone, body) == 400
 
