@@ -1,8 +1,9 @@
 #!/bin/bash
 # Runs in each instance of a job with `nodes`: the first one runs the command, and the others wait for its exit.
 #
-# nodes.py puts this program into the task's environment, and defines `_key_file` and `_lost_code`. The name under which
-# the program is called selects its function; see the end. It needs bash, coreutils, find, flock and tar.
+# nodes.py puts this program into the task's environment, after node_files.sh and mpi.sh, and defines `_key_file` and
+# `_lost_code`. The name under which the program is called selects its function; see the end. It needs bash, coreutils,
+# find, flock and tar.
 set +eu +o pipefail
 # The sandbox has one path on all nodes.
 _state=${TRIMAST_NODE_STATE:-$MESOS_SANDBOX/.trimast-node}
@@ -33,18 +34,20 @@ _export_node_variables() {
     export PRTE_MCA_plm_ssh_no_tree_spawn=1 PRTE_MCA_prte_leave_session_attached=1
     # Beside the variables of Slurm, Open MPI would call srun.
     export OMPI_MCA_plm=^slurm OMPI_MCA_ras=^slurm PRTE_MCA_plm=^slurm PRTE_MCA_ras=^slurm
+    _export_mpi_guards "$_state"
     # MPICH would otherwise publish the name of this machine, which the others may not resolve.
     [[ -z $TRIMAST_NODE_INTERFACE ]] || export HYDRA_IFACE=${HYDRA_IFACE:-$TRIMAST_NODE_INTERFACE}
 }
 
 _start() {
-    local _tasks _node
+    local _tasks _node _name
     _export_node_variables
     mkdir "$_state" "$_state/names" && mkfifo "$_state/events" || exit
     [[ -z $_prefix ]] || ln -s "$_prefix" "$_state/environment" || exit
     printf '#!/bin/bash\n%s\n' "$TRIMAST_NODE_RUNTIME" >"$_state/trimast-rsh" || exit
-    chmod +x "$_state/trimast-rsh" && ln -s trimast-rsh "$_state/trimast-node" || exit
-    ln -s trimast-rsh "$_state/trimast-update" && _list_files >"$_state/initial" || exit
+    chmod +x "$_state/trimast-rsh" && _install_mpi_guards "$_state" || exit
+    for _name in node exchange rank; do ln -s trimast-rsh "$_state/trimast-$_name" || exit; done
+    (cd "$MESOS_SANDBOX" && _list_files) >"$_state/initial" || exit
     IFS=, read -ra _tasks <<<"$TRIMAST_NODE_TASKS"
     for _node in "${!_hosts[@]}"; do
         echo "${_hosts[_node]}:${_tasks[_node]}" >>"$_state/mpich-hosts"
@@ -53,37 +56,6 @@ _start() {
     # After the exec, /proc has the initial environment of this node. A file would put secrets on the disk.
     exec "$_state/trimast-node" "$@"
 }
-
-# Prints the sorted paths in the sandbox that pass the given tests of `find`, except those that belong to one node.
-_list_files() (
-    local _path _own=(-path ./stdout -o -path ./stderr -o -path './.trimast*' -o -path ./.tmp -o -path ./.cache)
-    cd "$MESOS_SANDBOX" || exit
-    while read -r _path; do
-        [[ $_path != "$MESOS_SANDBOX"/* ]] || _own+=(-o -path ".${_path#"$MESOS_SANDBOX"}")
-    done < <(echo "$TRIMAST_CHECKPOINT" && cut -d ' ' -f 5 /proc/self/mountinfo)
-    find . -mindepth 1 \( "${_own[@]}" \) -prune -o "$@" -print0 | LC_ALL=C sort -z
-)
-
-# trimast-update NODE
-#
-# Runs before tasks start on another node, where they would silently read the old version of a file that came with the
-# job. It sends the changes to such files, and the new directories, links and programs.
-_update_node() (
-    local _stamp=$_state/updated.$1 _changes=$_state/changes.$1
-    ((TRIMAST_TASK_NUMBER == 0 && $1 != 0)) || exit 0
-    cd "$MESOS_SANDBOX" && exec 9>"$_stamp.lock" && flock 9 || exit
-    [[ -e $_stamp ]] || touch -r "$_state/initial" "$_stamp"
-    touch "$_stamp.next" || exit
-    {
-        _list_files -cnewer "$_stamp" \( -type d -o -type l -o -type f -perm -u+x \)
-        _list_files -cnewer "$_stamp" -type f ! -perm -u+x | LC_ALL=C comm -z12 - "$_state/initial"
-    } >"$_changes" || exit
-    if [[ -s $_changes ]]; then
-        tar -c --null --no-recursion --ignore-failed-read --warning=none -T "$_changes" |
-            "$TRIMAST_RSH" "$1" tar -xp --warning=none 9>&- || _fail "cannot send the changed files to node $1"
-    fi
-    mv "$_stamp.next" "$_stamp"
-)
 
 # trimast-rsh NODE COMMAND...
 #
@@ -106,17 +78,6 @@ _print_changed_environment() {
     declare -fx
     umask -p
     echo "ulimit -S -s $(ulimit -S -s) -n $(ulimit -S -n) 2>/dev/null"
-}
-
-# Prints further variables for the ranks on the node $1, if the command $2 is the daemon of an mpiexec.
-_describe_ranks() {
-    # Each rank of a program for another MPI would be rank 0 of 1, and the job would succeed.
-    case $2 in
-    *hydra_pmi_proxy*) echo export OMPI_MCA_{pml=,ess_singleton_server=file:}use-the-mpiexec-of-open-mpi ;;
-    *[op]rted\ *) echo "export PMI_PORT='(use the mpiexec of MPICH):1'" ;;
-    *) return ;;
-    esac
-    [[ -z $SLURM_NODEID ]] || echo "export SLURM_NODEID=$1 SLURMD_NODENAME=${_hosts[$1]}"
 }
 
 # Sends the script $1 and then stdin, in the chunks of an HTTP request.
@@ -148,10 +109,14 @@ _receive_output() {
 }
 
 _rsh() {
-    local _number _key _script _agent _sender _code _host=${TRIMAST_NODE_AGENT%:*}
+    local _number _key _script _agent _sender _code _launcher= _host=${TRIMAST_NODE_AGENT%:*}
     _node=
+    case $* in
+    *hydra_pmi_proxy*) _launcher=mpich ;;
+    *[op]rted\ *) _launcher=open-mpi ;;
+    esac
     # MPICH would wait forever for a proxy that cannot start. It gets a moment to print the cause.
-    [[ $* != *hydra_pmi_proxy* ]] || trap '(($? != 127)) && [[ $_node ]] || { sleep 1; kill -KILL $PPID; }' EXIT
+    [[ $_launcher != mpich ]] || trap '(($? != 127)) && [[ $_node ]] || { sleep 1; kill -KILL $PPID; }' EXIT
     while [[ $1 == -* ]]; do shift; done
     for _number in "${!_hosts[@]}"; do
         if [[ -z $_node && ($1 == "$_number" || $1 == "${_hosts[_number]}") ]]; then _node=$_number; fi
@@ -159,11 +124,11 @@ _rsh() {
     [[ $_node || ! -f $_state/names/${1%%.*} ]] || _node=$(<"$_state/names/${1%%.*}")
     [[ $_node ]] || _fail "$1 is not a node of this job, which has $TRIMAST_NODE_HOSTS"
     shift
-    [[ $* != *hydra_pmi_proxy* && $* != *[op]rted\ * ]] || _update_node "$_node" || exit 127
+    [[ -z $_launcher ]] || _exchange send "$_node" || exit 127
     # The processes on the other node get a stop signal there, and need this connection until they have exited.
     trap '' "${_stop_signals[@]}"
     _script=$(_print_changed_environment) || _fail "cannot read the initial environment of this node"
-    _script+=$'\n'$(_describe_ranks "$_node" "$*")
+    [[ -z $_launcher || -z $SLURM_NODEID ]] || _script+=$'\n'"export SLURM_NODEID=$_node SLURMD_NODENAME=${_hosts[_node]}"
     _script+=$'\n'"mkdir -p ${PWD@Q} && cd ${PWD@Q} || exit 255"$'\n'$*
     [[ -z $TRIMAST_NODE_PREFIX ]] || _script=${_script//"$TRIMAST_NODE_PREFIX"/$_state/environment}
     _key=$(<"$TRIMAST_SECRETS/$_key_file") || _fail "cannot read the key of this job"
@@ -180,6 +145,7 @@ _rsh() {
     _code=$?
     kill -KILL -- "-$_sender" 2>/dev/null
     rm -f "$_state/chunk.$$"
+    [[ $_launcher != mpich ]] || _exchange fetch "$_node" || _code=127
     exit $_code
 }
 
@@ -204,13 +170,13 @@ _note_stop() {
 }
 
 _watch() {
-    local _request
+    local _request _files
     trap '' "${_stop_signals[@]}"
     exec 3>"$_state/events"
     echo watched >&3
     echo "ready ${HOSTNAME%%.*}"
-    read -r _request || return
-    _list_files -type f -cnewer "$_state/initial" | head -zn 100 | tr '\n\0' '?\n' | sed 's/^/wrote /'
+    read -r _request _files || return
+    [[ $_files == keep ]] || _remove_copies
     echo left
     [[ $_request != release ]] || echo released >&3
 }
@@ -230,21 +196,11 @@ _hold() {
     exit 1
 }
 
-# Says once that the command has not seen the file $2 of the node $1, since scripts often expect a shared disk.
-_mention_file() {
-    mkdir "$_state/mentioned" 2>/dev/null || return
-    echo "trimast: files such as $2 were only on node $1, so the command did not see them; they are results of instance $1" >&2
-}
-
 # Turns the output of the `_watch` on the node $1 into events.
 _report_watch() {
     local _event _name
     trap '' "${_stop_signals[@]}"
     while read -r _event _name; do
-        if [[ $_event == wrote ]]; then
-            [[ -e $MESOS_SANDBOX/$_name ]] || _mention_file "$1" "${_name#./}"
-            continue
-        fi
         [[ -z $_name || -e $_state/names/$_name ]] || echo "$1" >"$_state/names/$_name"
         echo "$_event $1"
         [[ $_event != left ]] || return
@@ -282,6 +238,7 @@ _run_command() {
     # A plain `wait` returns early if a signal arrives.
     { while kill -0 $!; do wait $!; done; wait $!; } 2>/dev/null
     _code=$?
+    (_exchange_with_all fetch "${!_hosts[@]}") {_events}>&- || ((_code)) || _code=1
     echo "exited $((_code == _lost_code ? 1 : _code))" >&"$_events"
 }
 
@@ -307,6 +264,7 @@ _lead() {
         # The cause may be that another node has reached its memory limit, which its agent notices a moment later.
         [[ $_is_stopping ]] || sleep 1
     fi
+    [[ ! -e $_state/diverged ]] || _request+=" keep"
     for _watch in "${_watches[@]}"; do echo $_request >&"$_watch"; done 2>/dev/null
     _await left ${#_watches[@]} || _give_up $_lost_code
     exit "$_code"
@@ -316,7 +274,8 @@ case ${0##*/} in
 trimast-start) _start "$@" ;;
 trimast-serve) _serve ;;
 trimast-rsh) _rsh "$@" ;;
-trimast-update) _update_node "$1" ;;
+trimast-exchange) _exchange_with_all "$@" ;;
+trimast-rank) _run_rank "$@" ;;
 trimast-node)
     trap 'rm -rf "$_state"' EXIT
     echo $$ >"$_state/pid"

@@ -10,6 +10,7 @@ from trimast.model.container import Network
 from trimast.model.jobs.gangs import NODE_KEY, NODE_LOST_EXIT_CODE, distribute_tasks, split_peer
 from trimast.model.jobs.info import InstanceId
 from trimast.model.task import has_image, network_of
+from trimast.slurm.shell_code import MPI_GUARDS, load_shell_code
 
 _ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_NODE_RUNTIME"')
 SERVE_COMMAND: Final = (*_ENTRY, "trimast-serve")
@@ -70,7 +71,6 @@ def _find_interface(order: StartProcess) -> str:
 
 @cache
 def _load_runtime() -> str:
-    source = Path(__file__).with_name("node.sh").read_text(encoding="utf-8")
-    lines = (line.strip() for line in source.splitlines())
-    code = (line for line in lines if line and not line.startswith("#"))
-    return "\n".join([f"_key_file={NODE_KEY}", f"_lost_code={NODE_LOST_EXIT_CODE}", *code])
+    here = Path(__file__)
+    code = load_shell_code(MPI_GUARDS, here.with_name("node_files.sh"), here.with_name("node.sh"))
+    return "\n".join([f"_key_file={NODE_KEY}", f"_lost_code={NODE_LOST_EXIT_CODE}", code])

@@ -180,14 +180,96 @@ def test_tasks_get_what_the_script_has_changed(cluster: NodeCluster, launcher: s
     assert run_script(cluster, body, with_tools(MPICH)) == [*sums, *changes]
 
 
-def test_only_the_first_node_needs_the_outputs(cluster: NodeCluster) -> None:
-    run = f"trimast run --nodes 2 {PLAIN} --name parts --outputs 'part*' --outputs model -- sh -c"
-    result = cluster.run(f"{run} 'touch model; srun -o part%t hostname'")
-    assert result.code == 0, result.err
-    assert "files such as part1 were only on node 1" in result.err
-    assert "part1" in cluster.read("trimast job fetch parts ../parts; find ../parts")
-    assert cluster.run(f"{run} 'srun -o part%t hostname'").code != 0
-    assert json.loads(cluster.run("trimast job show parts --json").out)["job"]["state"] == "failed"
+@pytest.mark.parametrize(
+    ("launcher", "mpi"),
+    [("srun", MPICH), ("mpiexec", MPICH), ("mpiexec.openmpi", MPICH), ("mpiexec", OPEN_MPI)],
+    ids=["srun", "mpich", "openmpi-of-debian", "openmpi"],
+)
+def test_the_sandbox_is_shared_between_steps(
+    cluster: NodeCluster, launcher: str, mpi: Path
+) -> None:
+    rank = "r=${OMPI_COMM_WORLD_RANK:-${PMI_RANK:-$SLURM_PROCID}}"
+    body = f"""
+        echo 10 >input; mkdir 'my parts'; touch stale
+        {launcher} sh -c '{rank}; yes $(($(cat input) + r)) | head -n 3000000 >"my parts/$r"'
+        echo $(cat my\\ parts/* | uniq -c)
+        rm stale; mv 'my parts' parts
+        {launcher} sh -c '{rank}; echo $r $(head -1 parts/$((3-r)); ls -d my* sta* 2>&-) >out$r'
+        cat out?
+    """
+    assert run_script(cluster, body, with_tools(mpi)) == [
+        *("0 13", "1 12", "2 11", "3 10"),
+        "3000000 10 3000000 11 3000000 12 3000000 13",
+    ]
+
+
+def test_concurrent_steps_lose_no_line(cluster: NodeCluster) -> None:
+    count = "for n in $(seq $((SLURM_STEP_ID * 4 + 4))); do echo $n; sleep 0.1; done"
+    step = f"srun -n1 sh -c '{count} >counted.$SLURM_STEP_ID'"
+    body = f"for _ in 1 2 3 4 5 6; do {step} & done; wait; cat counted.* | wc -l; ls | grep -c ^co"
+    assert run_script(cluster, body) == ["6", "84"]
+
+
+def test_no_version_of_a_file_is_lost_and_none_is_stale(cluster: NodeCluster) -> None:
+    body = """
+        for step in a b; do srun -n2 sh -c "echo same >same; echo $step\\$SLURM_NODEID >>log"; done
+        echo old >sent; sbcast sent sent; echo new >sent; srun -r1 -n1 cat sent
+        ln -s log link; touch kind; srun -r1 -n1 sh -c 'rm link kind; mkdir kind'
+        for file in log*; do echo $file $(cat $file); done
+        ls -dF same* sent* kind link 2>/dev/null || true
+    """
+    assert run_script(cluster, body) == [
+        "kind/",
+        *("log a0 b0", "log.node1 a0 b1", "log.node1.~1~ a1"),
+        *("new", "same", "sent"),
+    ]
+
+
+@pytest.mark.parametrize("ending", ["true", "false", "sleep 3600"])
+def test_all_files_are_results_of_the_first_instance(cluster: NodeCluster, ending: str) -> None:
+    name = f"parts-{ending[:4]}"
+    command = (
+        f"touch model; srun -o part%t hostname; srun sh -c 'touch late$SLURM_PROCID; {ending}'"
+    )
+    options = f"--nodes 2 {PLAIN} --name {name} --time-limit 8s --outputs '[pl]a*' --outputs model"
+    cluster.write("job.sh", f"#!/bin/sh\n{command}\n")
+    result = cluster.run(f"trimast run {options} job.sh")
+    assert (result.code == 0) is (ending == "true"), result.err
+    cluster.run(f"trimast job fetch --partial {name} ../{name}")
+    files = cluster.read(f"cd ../{name}; find . -name '[plm][ao]*' -type f | sort").split()
+    assert files == [f"./0/{file}" for file in ("late0", "late1", "model", "part0", "part1")]
+
+
+def test_a_job_fails_if_the_files_of_a_node_cannot_be_fetched(cluster: NodeCluster) -> None:
+    body = (
+        "mkdir out; srun true; chmod 500 out; (srun -r1 -n1 sh -c 'chmod 700 out; >out/a') || true"
+    )
+    cluster.write("job.sh", f"#!/bin/bash\n#SBATCH -N2\n{body}\n")
+    result = cluster.run(f"trimast run {PLAIN} job.sh")
+    assert result.code != 0
+    assert "cannot exchange the changed files with node 1" in result.err + result.out
+
+
+@pytest.mark.parametrize("size", ["--ntasks 2", "--nodes 2 --ntasks 4"])
+@pytest.mark.parametrize(
+    ("library", "other", "remedy"),
+    [("mpich", "openmpi", "mpiexec of MPICH"), ("openmpi", "mpich", "mpiexec-of-open-mpi")],
+)
+def test_the_mpiexec_of_another_mpi_fails_on_the_first_node_too(
+    cluster: NodeCluster, size: str, library: str, other: str, remedy: str
+) -> None:
+    run = f"trimast run {size} --file sum.c {PLAIN} -- sh -c"
+    build = f"mpicc.{library} sum.c -o a"
+    result = cluster.run(f"{run} '{build}; mpiexec.{other} -n 2 ./a'")
+    assert result.code != 0
+    assert remedy in result.err + result.out
+    lines = cluster.read(f"{run} '{build}; ./a && mpiexec.{library} -n 2 ./a'").splitlines()
+    assert sorted(lines) == ["0 0", "0 1", "1 1"]
+
+
+def test_open_mpi_finds_a_program_in_the_current_directory(cluster: NodeCluster) -> None:
+    body = "mpicc.openmpi sum.c -o total; mpiexec.openmpi total"
+    assert run_script(cluster, body) == ["0 6", "1 6", "2 6", "3 6"]
 
 
 def test_tasks_get_their_ranks_their_gpus_and_all_input(cluster: NodeCluster) -> None:

@@ -29,6 +29,7 @@ from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
 from trimast.slurm.options import OPTIONS, Treatment
 from trimast.slurm.request import Layout, ListAgents, Request
+from trimast.slurm.shell_code import MPI_GUARDS, load_shell_code
 from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directives, read_variables
 
 if TYPE_CHECKING:
@@ -380,14 +381,10 @@ def _parse_open_mode(text: str) -> str:
 
 
 def _load_runtime() -> str:
-    """Return the shell program without its comments, since each task carries it."""
     harmless = (
         option.name + option.argument
         for option in OPTIONS.values()
         if option.treatment in (Treatment.HARMLESS, Treatment.IMPLIED)
     )
     paths = map(Path(__file__).with_name, ("srun.sh", "runtime.sh"))
-    source = "".join(path.read_text(encoding="utf-8") for path in paths)
-    lines = (line.strip() for line in source.splitlines())
-    code = (line for line in lines if line and not line.startswith("#"))
-    return "\n".join([f"_harmless_options={','.join(harmless)}", *code])
+    return f"_harmless_options={','.join(harmless)}\n{load_shell_code(MPI_GUARDS, *paths)}"

@@ -194,6 +194,7 @@ _install_commands() {
         type -P $_name >/dev/null || ln -s srun "$_state/bin/$_name"
     done
     export PATH=$_state/bin:$PATH
+    [[ $TRIMAST_NODE_HOSTS ]] || { _install_mpi_guards "$_state" && _export_mpi_guards "$_state"; } || exit
     # A login shell resets PATH before it reads BASH_ENV, and a script may reset it later.
     {
         [[ ! -r $BASH_ENV ]] || printf 'source %q\n' "$BASH_ENV"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The functions of srun and sbcast. batch.py joins this file with runtime.sh, which has the helpers and the entry point.
+# The functions of srun and sbcast. batch.py joins this file with mpi.sh and runtime.sh, which has the helpers and the entry point.
 
 # srun
 
@@ -252,10 +252,18 @@ _run_task() {
     return $_code
 }
 
+# See agent/runtime/node_files.sh.
+_exchange_files() {
+    [[ -z $TRIMAST_NODE_HOSTS ]] || "$TRIMAST_NODE_STATE/trimast-exchange" "$@"
+}
+
 # Calls the function $1 on each node of the step, after `_enter_node`.
 _on_step_nodes() {
-    local _function=$1
+    local _function=$1 _code
+    _exchange_files send "${_nodes[@]}" || return
     _fan_out _on_step_node "${!_nodes[@]}"
+    _code=$?
+    _exchange_files fetch "${_nodes[@]}" && return $_code
 }
 
 _on_step_node() {
@@ -263,7 +271,6 @@ _on_step_node() {
         _enter_node "$1"
         "$_function"
     else
-        "$TRIMAST_NODE_STATE/trimast-update" "${_nodes[$1]}" </dev/null || return
         _run_on "${_nodes[$1]}" srun _continue_step "$(_describe_step _function)" _on_step_node "$1"
     fi
 }
@@ -281,8 +288,6 @@ _run_mpi_task() {
     _enter_node "$_position"
     [[ $_rank ]] && ((_nodes[_position] == _own_node && _first_rank <= _rank && _rank <= _last_local_rank)) ||
         _refuse "mpiexec has started the rank '$_rank' on the wrong node; call mpiexec yourself"
-    # A program for the other MPI must fail.
-    if [[ $OMPI_COMM_WORLD_RANK ]]; then _forbid_mpich; else _forbid_open_mpi; fi
     _run_task "$_rank"
     _code=$?
     # MPICH would wait forever for a rank that has failed before its MPI_Init.
@@ -306,11 +311,8 @@ _continue_step() {
 
 # Without a process manager, each task of an MPI program would be rank 0 of 1, and the job would succeed.
 # With these values, MPICH and Open MPI report an error instead.
-_forbid_mpich() {
+_forbid_mpi() {
     export PMI_PORT='(use srun --mpi=pmix, with the mpiexec of this MPI in PATH):1'
-}
-
-_forbid_open_mpi() {
     export OMPI_MCA_pml=use-srun-mpi-pmix-with-the-mpiexec-of-this-mpi-in-path
 }
 
@@ -451,10 +453,7 @@ _run_step() {
     if _find_mpiexec; then
         _fan_out _run_mpi_tasks all
     else
-        if ((_tasks > 1)) && [[ $_mpi != none ]]; then
-            _forbid_mpich
-            _forbid_open_mpi
-        fi
+        if ((_tasks > 1)) && [[ $_mpi != none ]]; then _forbid_mpi; fi
         _on_step_nodes _run_tasks
     fi
     _code=$?
@@ -485,6 +484,8 @@ _broadcast_file() {
     [[ -f $2 && -r $2 ]] || _refuse "cannot read the file $2"
     _target=$3
     [[ ! -d $3 && $3 != */ ]] || _target=$3/${2##*/}
-    _run_on_others _send_file "$2" "$_target" || _refuse "cannot copy the file to all nodes"
     [[ $2 -ef $_target ]] || _receive_file "$_target" $(stat -Lc '%a %s' -- "$2") <"$2" || _refuse "cannot copy the file"
+    _run_on_others _send_file "$2" "$_target" || _refuse "cannot copy the file to all nodes"
+    # A copy in the sandbox would otherwise count as a change of each node.
+    _exchange_files fetch "${!_hosts[@]}"
 }
