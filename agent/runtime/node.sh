@@ -61,7 +61,7 @@ _start() {
 #
 # As with ssh, a shell on the node runs the words, and the exit code is 255 if the connection fails. NODE is an address,
 # a number, or on the first node a host name. The command gets this directory, and the node's own environment with the
-# changes that were made here.
+# changes that were made here. With `--bulk` as the first word, input is sent in large pieces instead of at once.
 
 _print_changed_environment() {
     local _entry _name _pid
@@ -84,7 +84,7 @@ _print_changed_environment() {
 _send_input() {
     local _chunk=$_state/chunk.$$ _size LC_ALL=C
     printf '%x\r\n%s\0\r\n' $((${#1} + 1)) "$1"
-    while dd bs=4M count=1 status=none of="$_chunk" && [[ -s $_chunk ]]; do
+    while dd bs=4M count=1 $_fill status=none of="$_chunk" && [[ -s $_chunk ]]; do
         _size=$(stat -c %s "$_chunk") && printf '%x\r\n' "$_size" && cat "$_chunk" && printf '\r\n' || return
     done
     printf '0\r\n\r\n'
@@ -109,7 +109,7 @@ _receive_output() {
 }
 
 _rsh() {
-    local _number _key _script _agent _sender _code _launcher= _host=${TRIMAST_NODE_AGENT%:*}
+    local _number _key _script _agent _sender _code _launcher= _fill= _call _host=${TRIMAST_NODE_AGENT%:*}
     _node=
     case $* in
     *hydra_pmi_proxy*) _launcher=mpich ;;
@@ -117,6 +117,7 @@ _rsh() {
     esac
     # MPICH would wait forever for a proxy that cannot start. It gets a moment to print the cause.
     [[ $_launcher != mpich ]] || trap '(($? != 127)) && [[ $_node ]] || { sleep 1; kill -KILL $PPID; }' EXIT
+    [[ $1 != --bulk ]] || _fill=iflag=fullblock
     while [[ $1 == -* ]]; do shift; done
     for _number in "${!_hosts[@]}"; do
         if [[ -z $_node && ($1 == "$_number" || $1 == "${_hosts[_number]}") ]]; then _node=$_number; fi
@@ -127,6 +128,7 @@ _rsh() {
     [[ -z $_launcher ]] || _exchange send "$_node" || exit 127
     # The processes on the other node get a stop signal there, and need this connection until they have exited.
     trap '' "${_stop_signals[@]}"
+    if [[ $1 != _watch ]]; then exec {_call}>>"$_state/calls" && flock -s "$_call"; fi
     _script=$(_print_changed_environment) || _fail "cannot read the initial environment of this node"
     [[ -z $_launcher || -z $SLURM_NODEID ]] || _script+=$'\n'"export SLURM_NODEID=$_node SLURMD_NODENAME=${_hosts[_node]}"
     _script+=$'\n'"mkdir -p ${PWD@Q} && cd ${PWD@Q} || exit 255"$'\n'$*
@@ -238,7 +240,7 @@ _run_command() {
     # A plain `wait` returns early if a signal arrives.
     { while kill -0 $!; do wait $!; done; wait $!; } 2>/dev/null
     _code=$?
-    (_exchange_with_all fetch "${!_hosts[@]}") {_events}>&- || ((_code)) || _code=1
+    _exchange_finally {_events}>&- || ((_code)) || _code=1
     echo "exited $((_code == _lost_code ? 1 : _code))" >&"$_events"
 }
 

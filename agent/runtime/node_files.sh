@@ -80,30 +80,27 @@ _unpack_changes() {
     } | sort -z >"$_work/known" && mv "$_work/known" "$_known" && rm -rf "$_work"
 }
 
-_serve_changes() {
-    _begin_exchange 0 && _list_files >"$_work/now"
-    _pack_changes
-}
-
 _accept_changes() {
-    _begin_exchange 0 && _unpack_changes 0
+    _begin_exchange "$1" && _unpack_changes "$1"
 }
 
 _send_changes() {
+    _begin_exchange "$1" || return
     _list_files >"$_work/now"
-    [[ $(comm -z3 "$_known" "$_work/now" | wc -c) == 0 ]] || _pack_changes | "$TRIMAST_RSH" "$1" _accept_changes
+    [[ $(comm -z3 "$_known" "$_work/now" | wc -c) != 0 ]] || return 0
+    _pack_changes | "$TRIMAST_RSH" --bulk "$1" _accept_changes "$TRIMAST_TASK_NUMBER"
 }
 
 _fetch_changes() {
-    "$TRIMAST_RSH" "$1" _serve_changes | _unpack_changes "$1"
+    "$TRIMAST_RSH" "$1" _send_changes 0
 }
 
 # Calls `_send_changes` or `_fetch_changes` for the node $2, and does nothing except on the first node.
 _exchange() (
-    ((TRIMAST_TASK_NUMBER == 0 && $2 != 0)) || exit 0
+    ((TRIMAST_TASK_NUMBER == 0 && $2 != 0)) && [[ -d $_state ]] || exit 0
     trap '' "${_stop_signals[@]}"
     exec </dev/null 9>"$_state/known.$2.lock"
-    [[ ! -e $_state/diverged ]] && flock 9 && _begin_exchange "$2" && "_$1_changes" "$2" && exit
+    flock 9 && [[ ! -e $_state/diverged ]] && { [[ -e $_state/ended && $_is_last != 1 ]] || "_$1_changes" "$2"; } && exit
     # The script may ignore the exit code, so this also fails the job.
     : >"$_state/diverged"
     _fail "cannot exchange the changed files with node $2"
@@ -117,6 +114,16 @@ _exchange_with_all() {
     wait
     [[ ! -e $_state/diverged ]]
 }
+
+# Fetches what no step has, after the end of the command.
+_exchange_finally() (
+    local _is_last=1
+    trap '' "${_stop_signals[@]}"
+    # During a stop, tasks may outlive the command to save their work.
+    [[ ! -e $_state/stopping ]] || flock "$_state/calls" true
+    : >"$_state/ended"
+    _exchange_with_all fetch "${!_hosts[@]}"
+)
 
 # Deletes what the first node has too, so that the job has each result once.
 _remove_copies() {

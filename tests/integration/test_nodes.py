@@ -228,10 +228,9 @@ def test_no_version_of_a_file_is_lost_and_none_is_stale(cluster: NodeCluster) ->
 @pytest.mark.parametrize("ending", ["true", "false", "sleep 3600"])
 def test_all_files_are_results_of_the_first_instance(cluster: NodeCluster, ending: str) -> None:
     name = f"parts-{ending[:4]}"
-    command = (
-        f"touch model; srun -o part%t hostname; srun sh -c 'touch late$SLURM_PROCID; {ending}'"
-    )
-    options = f"--nodes 2 {PLAIN} --name {name} --time-limit 8s --outputs '[pl]a*' --outputs model"
+    late = 'trap "sleep 1; touch late$SLURM_PROCID" EXIT'
+    command = f"touch model; srun -o part%t hostname; srun bash -c '{late}; {ending}'"
+    options = f"--nodes 2 {PLAIN} --name {name} --time-limit 6s --outputs '[pl]a*' --outputs model"
     cluster.write("job.sh", f"#!/bin/sh\n{command}\n")
     result = cluster.run(f"trimast run {options} job.sh")
     assert (result.code == 0) is (ending == "true"), result.err
