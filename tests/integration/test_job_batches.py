@@ -201,3 +201,23 @@ def test_jobs_wait_in_the_order_of_their_batch(cluster: JoinedCluster) -> None:
     assert places == sorted(places)  # This is the order of the queue.
     unnamed = [name for _, name in places[-30:]]
     assert unnamed == sorted(unnamed)  # So they need not wait for each other's commits.
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        {"command": "./fit config.json"},
+        {"command": ["./fit", "--config=config.json"]},
+        {"command": "./fit", "files": [Path("config.json")]},
+        {"command": "./fit", "files": "config.json"},
+    ],
+)
+def test_jobs_do_not_all_get_the_last_contents_of_a_file(job, tmp_path, monkeypatch):
+    def generate():
+        for rate in (1, 2):
+            Path("config.json").write_text(str(rate))
+            yield job
+
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ValueError, match=r"jobs\[0\]: config.json has changed"):
+        groups.submit_all(generate())

@@ -13,6 +13,7 @@ from tests.bench.features import inputs
 from tests.bench.features.baselines import time_pipe, time_request, time_xargs
 from tests.bench.features.inputs import Results
 from tests.bench.features.station import Interface, Station
+from tests.harness.conditions import eventually
 from trimast.model.units import MIB
 from trimast.process.uv import find_uv
 
@@ -192,6 +193,43 @@ def move_checkpoint(station: Station, _interface: Interface, size: int) -> _Roun
         yield time_move(cluster, station.new_name()), time_copy(cluster, size * MIB)
 
 
+def gather_files(station: Station, interface: Interface, size: int) -> _Rounds:
+    files = inputs.run_with_files(station, size).directory
+    step = f"srun -r1 -n1 sh -c '{inputs.describe_files(size)}'"
+    command = ["bash", "-c", f"TIMEFORMAT=%R; (time {step}) 2>&1"]
+    while True:
+        name, _ = station.submit(interface, command=command, nodes=2, cpus=0.25, project="none")
+        yield float(station.cli("logs", f"{name}.0").output), time_pipe(station, files)
+
+
+def replace_job(station: Station, interface: Interface, size: int) -> _Rounds:
+    name = station.new_name()
+    fields = {"name": name, "command": ["true"], "cpus": 0.25}
+    ways = (
+        "submit --name {} --replace --cpus 0.25 -- true",
+        "submit(['true'], name='{}', replace=True, cpus=0.25)",
+        "",
+    )
+    while True:
+        station.submit(HTTP, **fields, count=size, replace=True)
+        took_s = _use(station, interface, ways, name)
+        station.cli("job", "wait", name)
+        yield took_s, time_request(station, interface)
+
+
+def trigger_job(station: Station, interface: Interface, size: int) -> _Rounds:
+    name = station.new_name()
+    cron = ("--name", name, "--cron", "0 0 1 1 *", "--count", str(size), "--cpus", "0.25")
+    station.cli("submit", *cron, "--", "true")
+    while True:
+        if interface is HTTP:
+            took_s = station.http(f"/v1/jobs/{name}/trigger", "-X", "POST").took_s
+        else:
+            took_s = _use(station, interface, ("job trigger {}", "Job('{}').trigger()", ""), name)
+        assert eventually(lambda: not json.loads(station.cli("tasks", "--json").output), 120)
+        yield took_s, time_request(station, interface)
+
+
 def back_up(station: Station, interface: Interface, size: int) -> _Rounds:
     inputs.run_instances(station, size)
     admin = Station(station.cluster, "admin")
@@ -241,6 +279,9 @@ CASES: Final = {
     "status": Case(partial(with_queue, _STATUS), (CLI, HTTP), (10, 2_000), "jobs", "one request"),
     "usage": Case(report_usage, (CLI, HTTP), (450, 4_500), "rows", "one request"),
     "grants": Case(grant, (HTTP,), (150, 1_500), "users", "as many requests"),
+    "step": Case(gather_files, _CLIENTS, *_FILES, "pipe"),
+    "replace": Case(replace_job, _CLIENTS, (1, 1_000), "instances", "one request"),
+    "trigger": Case(trigger_job, _ALL, (1, 1_000), "instances", "one request"),
     "backup": Case(back_up, (CLI, HTTP), *_INSTANCES, "pipe"),
     "environment": Case(first_start, _CLIENTS, (1, 2), "packages", "uv", 3.2),
     "map": Case(map_calls, (PYTHON,), (10, 10_000), "calls", "multiprocessing"),

@@ -46,10 +46,14 @@ def run_instances(station: Station, count: int) -> Results:
 
 @cache
 def run_with_files(station: Station, files: int) -> Results:
-    """Run one instance that writes small files, in directories of a hundred at most."""
+    return _run(station, describe_files(files))
+
+
+def describe_files(files: int) -> str:
+    """Return a script that writes small files, in directories of a hundred at most."""
     directories = max(1, files // 100)
     split = f"head -c {files // directories}K /dev/urandom | split -b 1K - part$n/"
-    return _run(station, f"for n in $(seq {directories}); do mkdir part$n; {split}; done")
+    return f"for n in $(seq {directories}); do mkdir part$n; {split}; done"
 
 
 @cache

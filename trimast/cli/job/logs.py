@@ -536,7 +536,7 @@ def fetch(
     has_hidden = pattern == "*" and _mention_hidden_files(found)
     has_only_streams = {Path(path).name for path in fetched} == {"stdout", "stderr"}
     if pattern == "*" and has_only_streams and not has_hidden:
-        note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
+        note = "the only results are stdout and stderr; files outside the sandbox are not copied"
         click.echo(f"note: {note}", err=True)
 
 
