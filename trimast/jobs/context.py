@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from trimast.jobs.request import JobRequest
+from trimast.jobs.shared_steps import run_once
 from trimast.model.jobs.context import (
     CONTEXT_VARIABLE,
     DEFAULT_LOCALE,
@@ -25,17 +26,23 @@ def add_context(job: JobRequest) -> JobRequest:
     """
     if job.is_long_lived or job.has_image:
         return job
-    context = {**_read_locale(job), **_read_zone(), UMASK: f"{_read_umask():03o}"}
+    locale, rest = run_once("context", _read_context)
+    context = {**_select_locale(job, locale), **rest}
     return job._replace(env={CONTEXT_VARIABLE: job.escape(encode_context(context)), **job.env})
 
 
-def _read_locale(job: JobRequest) -> dict[str, str]:
-    """Return the variables of the user's locale, except for those that would override the job's."""
-    if "LANG" in job.env:
-        return {}
+def _read_context() -> tuple[dict[str, str], dict[str, str]]:
+    """Return the variables of the locale, and the rest."""
     locale = {name: value for name, value in os.environ.items() if is_locale_variable(name)}
     if locale.get("LC_CTYPE") == DEFAULT_LOCALE and _is_coerced():
         del locale["LC_CTYPE"]
+    return locale, {**_read_zone(), UMASK: f"{_read_umask():03o}"}
+
+
+def _select_locale(job: JobRequest, locale: dict[str, str]) -> dict[str, str]:
+    """Return the variables of the user's locale, except for those that would override the job's."""
+    if "LANG" in job.env:
+        return {}
     if locale.get("LC_ALL") and any(map(is_locale_variable, job.env)):
         return {"LANG": locale["LC_ALL"]}
     return {name: value for name, value in locale.items() if value.isascii()}

@@ -5,7 +5,7 @@ gap is an error. An instance is either complete or has a gap.
 """
 
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from fnmatch import fnmatchcase
@@ -140,14 +140,21 @@ def _read_location(
 
 def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     """Return the contents of one file, for each instance that has written it, sorted by number."""
-    contents: dict[int, bytes] = {}
+    return collect_with(b"".join, found, path)
+
+
+def collect_with[T](
+    keep: Callable[[Iterable[bytes]], T], found: JobLocations, path: str
+) -> tuple[dict[int, T], Gaps]:
+    """Like `collect`, but return what `keep` makes of the chunks of each file."""
+    contents: dict[int, T] = {}
     links: list[int] = []
 
     def consume(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
         if file.link:
             links.append(file.number)
         else:
-            contents[file.number] = b"".join(data)
+            contents[file.number] = keep(data)
 
     gaps = read_files(found, escape_pattern(path), consume)
     gaps.add(links, f"{path} is a symbolic link; name the file that it points to")
@@ -157,7 +164,7 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
         unstarted = (
             location for location in found.in_states("failed").locations if not location.has_output
         )
-        contents = {n: b"" for location in unstarted for n in location.numbers} | contents
+        contents = {n: keep(()) for location in unstarted for n in location.numbers} | contents
         gaps.add([n for n in done if n not in contents and n not in broken], f"it deleted {path}")
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
 

@@ -24,6 +24,7 @@ from trimast.jobs.errors import ResultsMissing, list_caveats
 from trimast.jobs.fetched import mark_fetched, mark_if_no_files
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.jobs.project import find_project_root
+from trimast.jobs.spool import Extents, Spool
 from trimast.model.jobs.items import JobItems, label_instance
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable
@@ -159,27 +160,34 @@ def logs(
                     destination = Destination(
                         out, found.job, overwrites=overwrites, may_mix=is_partial
                     )
-                _print_outputs(
-                    source, found, destination, is_stderr=is_stderr, is_partial=is_partial
-                )
+                with closing(Spool()) as spool:
+                    _print_outputs(
+                        source,
+                        found,
+                        spool,
+                        destination,
+                        is_stderr=is_stderr,
+                        is_partial=is_partial,
+                    )
 
 
 def _print_outputs(
     source: _Source,
     found: JobLocations,
+    spool: Spool,
     out: Destination | None,
     *,
     is_stderr: bool,
     is_partial: bool,
 ) -> None:
     job = found.job
-    errors = dict[int, bytes]()
+    errors = dict[int, Extents]()
     stream = "stderr" if is_stderr else "stdout"
-    contents, gaps = outputs.collect(found, stream)
+    contents, gaps = outputs.collect_with(spool.add, found, stream)
     if not is_stderr and out is None:
         is_single = sum(len(location.numbers) for location in found.locations) == 1
         wanted = found if is_single else found.in_states("failed")
-        errors, stderr_gaps = outputs.collect(wanted.only(contents), "stderr")
+        errors, stderr_gaps = outputs.collect_with(spool.add, wanted.only(contents), "stderr")
         gaps.merge(stderr_gaps)
     source.confirm(found)
     # The end of a long output is what the reader of a service or of a running job expects.
@@ -191,12 +199,12 @@ def _print_outputs(
         report_gaps(found, gaps, is_partial=False)
     if out is None:
         printer = _Printer(job["name"], found.items)
-        for number, data in contents.items():
-            printer.write(sys.stdout, number, data)
-        for number, data in errors.items():
-            printer.write(sys.stderr, number, data)
+        for target, extents_of in ((sys.stdout, contents), (sys.stderr, errors)):
+            for number, extents in extents_of.items():
+                for chunk in spool.read(extents):
+                    printer.write(target, number, chunk)
     else:
-        _write_outputs(found, contents, out)
+        _write_outputs(found, {number: spool.read(each) for number, each in contents.items()}, out)
     print_caveats(found)
     if source.client is not None:
         _note_earlier_attempts(source.client, found)
@@ -263,13 +271,16 @@ def _open_destination(destination: Destination) -> Iterator[None]:
         raise Failed(f"{destination.directory}: {error.strerror}") from None
 
 
-def _write_outputs(found: JobLocations, contents: dict[int, bytes], out: Destination) -> None:
+def _write_outputs(
+    found: JobLocations, contents: dict[int, Iterator[bytes]], out: Destination
+) -> None:
     name = found.job["name"]
     origins = find_origins(found)
     staged = {f"{name}.{number}": origins.get(str(number), Origin()) for number in contents}
     with _open_destination(out):
-        for file_name, data in zip(staged, contents.values(), strict=True):
-            (out.staging / file_name).write_bytes(data)
+        for file_name, chunks in zip(staged, contents.values(), strict=True):
+            with (out.staging / file_name).open("wb") as file:
+                file.writelines(chunks)
         existing: list[str] = []
         if found.is_whole:
             paths = out.directory.glob(f"{escape_pattern(name)}.*")

@@ -1,6 +1,6 @@
 """Keeps a restarted instance from writing its output twice into a pipe or a file."""
 
-from hashlib import blake2b
+from hashlib import sha256
 from typing import Final
 
 BLOCK_BYTES: Final = 4096
@@ -85,4 +85,4 @@ class RepeatedOutput:
 
 
 def _digest(block: bytearray) -> bytes:
-    return blake2b(block, digest_size=_DIGEST_BYTES).digest()
+    return sha256(block).digest()[:_DIGEST_BYTES]

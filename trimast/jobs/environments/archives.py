@@ -7,10 +7,13 @@ import time
 import weakref
 from collections.abc import Iterator
 from contextlib import suppress
+from glob import glob
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
+from urllib.parse import unquote, urlsplit
 
 from trimast.jobs.client_cache import locate_cache_entry
+from trimast.jobs.environments.declarations import CURRENT, read_text
 from trimast.jobs.environments.inputs import Fingerprint, Request, list_declarations
 from trimast.model.version import VERSION
 from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
@@ -131,10 +134,35 @@ def _resolve(request: Request) -> Archive:
 def _choose_path(request: Request) -> Path:
     settings = sorted(item for item in os.environ.items() if item[0].startswith(_SETTINGS))
     # Jobs often differ only in their `files`, on which few archives depend.
-    key = ascii((VERSION, request._replace(files=()), os.getcwd(), sys.version, sys.path, settings))
+    request = request._replace(files=())
+    place: object = (os.getcwd(), sys.path)
+    if _is_same_everywhere(request):
+        request, place = request._replace(project=None, exclude=()), _list_package_directories()
+    key = ascii((VERSION, request, place, sys.version, settings))
     if request.keeps_versions:  # Other jobs must not displace these entries.
         return locate_cache_entry("service-environments", key)
     return locate_cache_entry("environments", key)
+
+
+def _is_same_everywhere(request: Request) -> bool:
+    """Return whether a request is for the running Python's packages, and the project has none."""
+    if request.requirements != (CURRENT,) or request.interpreter is not None:
+        return False
+    for directory in map(Path, _list_package_directories()):
+        if any(directory.glob("*.egg-link")):
+            return False
+        for origin in directory.glob("*.dist-info/direct_url.json"):  # See PEP 610.
+            url = json.loads(read_text(origin) or "{}").get("url", "")
+            source = Path(unquote(urlsplit(url).path)).resolve()
+            if request.project is not None and source.is_relative_to(request.project):
+                return False
+    return True
+
+
+def _list_package_directories() -> list[str]:
+    """Return `sys.path` without the directories that have only code, such as that of a script."""
+    paths = map(os.path.abspath, sys.path)
+    return [path for path in paths if not os.path.isdir(path) or glob("*.*-*", root_dir=path)]
 
 
 class _RestOfFile:

@@ -91,8 +91,8 @@ class CodeReader:
         self._seen: set[str] = set()
         self._imported: set[tuple[str, ...]] = set()
         self._pending = deque[str]()
-        self._list_names = cache(_list_names)
-        self._glob = cache(_glob)
+        self._list_names = run_once("names", lambda: cache(_list_names))
+        self._glob = run_once("globs", lambda: cache(_glob))
 
     def read_command(self, words: Sequence[str]) -> None:
         """Read a command, and all code that it leads to."""
@@ -133,7 +133,8 @@ class CodeReader:
                 self._note(text, scan_shell(text), path, is_shell=True)
 
     def _note(self, text: str, mentions: Iterable[Mention], source: str, *, is_shell: bool) -> None:
-        bases = self._list_bases(source)
+        key = ("bases", self._root, self._cwd, source)
+        bases = run_once(key, partial(self._list_bases, source))
         self.names_own_streams |= os.path.isabs(source) and names_own_streams(text)
         for name in list_variables(text, is_shell=is_shell):
             self.variables.setdefault(name, source)
@@ -243,11 +244,13 @@ class CodeReader:
     @cached_property
     def _entry_points(self) -> dict[str, list[str]]:
         """The module of each program that the project installs."""
-        text = "".join(
-            read_script(f"{self._root}/{name}") for name in ("pyproject.toml", "setup.py")
-        )
-        found = re.findall(r"""([\w-]+)"? *= *["']?([\w.]+):\w""", text) if text else []
-        return {program: [module] for program, module in found}
+        return run_once(("entry points", self._root), partial(_read_entry_points, self._root))
+
+
+def _read_entry_points(root: Path) -> dict[str, list[str]]:
+    text = "".join(read_script(f"{root}/{name}") for name in ("pyproject.toml", "setup.py"))
+    found = re.findall(r"""([\w-]+)"? *= *["']?([\w.]+):\w""", text)
+    return {program: [module] for program, module in found}
 
 
 def _find_prefix(pattern: str) -> str:

@@ -225,6 +225,27 @@ def test_the_first_edit_of_an_installed_package_is_noticed(
         check_sent(read_tar(archives.obtain_archive(Request(("current",)))))
 
 
+def test_installed_packages_are_resolved_once_for_all_projects_that_have_none_of_them(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def obtain(directory: Path) -> archives.Archive:
+        directory.mkdir(exist_ok=True)
+        archives._in_use.clear()
+        with monkeypatch.context() as patch:
+            patch.chdir(directory)
+            patch.setattr(sys, "path", [str(directory), str(site), os.path.dirname(os.__file__)])
+            return archives.obtain_archive(Request(("current",), directory))
+
+    pack("alpha")  # The resolver is imported while `sys.path` is complete.
+    site = project.parent / "site"
+    run_uv("pip", "install", "--target", site, "--no-cache", "--editable", project)
+    first = obtain(project.parent / "first")
+    with monkeypatch.context() as patch:
+        patch.delattr(archives, "_resolve")
+        assert obtain(project.parent / "second").digest == first.digest
+    assert (first.import_paths, obtain(project).import_paths) == ([], ["src"])
+
+
 @pytest.mark.parametrize("name", ["inline.py", "packages.list"])
 def test_no_upload_has_the_login_of_a_declaration(host: str, name: str) -> None:
     requirement = f"beta @ http://{LOGIN}@{host}/private/{WHEEL}"
