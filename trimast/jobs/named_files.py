@@ -37,7 +37,7 @@ class NamedFiles:
 def _list_words(job: Mapping[str, Any]) -> Iterator[str]:
     command, files = job["command"], job.get("files")
     words = command.split() if isinstance(command, str) else list(command or ())
-    words += files if isinstance(files, list | tuple) else [files]
+    words.extend(files if isinstance(files, list | tuple) else [files])
     for word in words:
         if isinstance(word, str | os.PathLike):
             yield os.fsdecode(word).rpartition("=")[2]

@@ -19,7 +19,7 @@ _install_mpi_guards() {
 }
 
 _export_mpi_guards() {
-    export HYDRA_CONFIG_FILE=${HYDRA_CONFIG_FILE:-$1/mpich.conf}
+    [[ -r $HYDRA_CONFIG_FILE ]] || export HYDRA_CONFIG_FILE=$1/mpich.conf
     # Open MPI splits these values into words.
     [[ $1 == *' '* ]] || export {OMPI_MCA_orte_fork_agent,PRTE_MCA_odls_base_exec_agent}="$1/open-mpi-rank"
 }

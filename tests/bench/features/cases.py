@@ -204,14 +204,13 @@ def gather_files(station: Station, interface: Interface, size: int) -> _Rounds:
 
 def replace_job(station: Station, interface: Interface, size: int) -> _Rounds:
     name = station.new_name()
-    fields = {"name": name, "command": ["true"], "cpus": 0.25}
     ways = (
         "submit --name {} --replace --cpus 0.25 -- true",
         "submit(['true'], name='{}', replace=True, cpus=0.25)",
         "",
     )
     while True:
-        station.submit(HTTP, **fields, count=size, replace=True)
+        station.submit(HTTP, name=name, command=["true"], cpus=0.25, count=size, replace=True)
         took_s = _use(station, interface, ways, name)
         station.cli("job", "wait", name)
         yield took_s, time_request(station, interface)

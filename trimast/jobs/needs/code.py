@@ -247,7 +247,7 @@ class CodeReader:
         return run_once(("entry points", self._root), partial(_read_entry_points, self._root))
 
 
-def _read_entry_points(root: Path) -> dict[str, list[str]]:
+def _read_entry_points(root: str) -> dict[str, list[str]]:
     text = "".join(read_script(f"{root}/{name}") for name in ("pyproject.toml", "setup.py"))
     found = re.findall(r"""([\w-]+)"? *= *["']?([\w.]+):\w""", text)
     return {program: [module] for program, module in found}
