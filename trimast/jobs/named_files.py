@@ -36,7 +36,8 @@ class NamedFiles:
 
 def _list_words(job: Mapping[str, Any]) -> Iterator[str]:
     command, files = job["command"], job.get("files")
-    words = command.split() if isinstance(command, str) else list(command or ())
+    words: list[object] = []
+    words += command.split() if isinstance(command, str) else command or ()
     words.extend(files if isinstance(files, list | tuple) else [files])
     for word in words:
         if isinstance(word, str | os.PathLike):
