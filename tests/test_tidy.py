@@ -82,7 +82,7 @@ MAY_IMPORT = {
     "replication/recovery": _RECONFIGURATION | {"trimast.replication.recovery"},
     "replication/node": _SHARED | {"trimast.replication"},
     "trimast": _SHARED | {"trimast.jobs", "trimast.slurm"},
-    "trimast/slurm": _MODEL | {"trimast.jobs", "trimast.slurm"},
+    "trimast/slurm": _MODEL | {"trimast.jobs", "trimast.process.shell_code", "trimast.slurm"},
     "trimast/model": _MODEL,
     "trimast/process": _MODEL | {"trimast.process"},
     "trimast/auth": _MODEL | {"trimast.process", "trimast.auth"},

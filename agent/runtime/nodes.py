@@ -10,7 +10,7 @@ from trimast.model.container import Network
 from trimast.model.jobs.gangs import NODE_KEY, NODE_LOST_EXIT_CODE, distribute_tasks, split_peer
 from trimast.model.jobs.info import InstanceId
 from trimast.model.task import has_image, network_of
-from trimast.slurm.shell_code import MPI_GUARDS, load_shell_code
+from trimast.process.shell_code import MPI_GUARDS, load_shell_code
 
 _ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_NODE_RUNTIME"')
 SERVE_COMMAND: Final = (*_ENTRY, "trimast-serve")

@@ -27,9 +27,9 @@ from trimast.model.jobs.gangs import distribute_tasks
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
+from trimast.process.shell_code import MPI_GUARDS, load_shell_code
 from trimast.slurm.options import OPTIONS, Treatment
 from trimast.slurm.request import Layout, ListAgents, Request
-from trimast.slurm.shell_code import MPI_GUARDS, load_shell_code
 from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directives, read_variables
 
 if TYPE_CHECKING:

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Makes the mpiexec of one MPI fail a program for the other, whose ranks would each be rank 0 of 1, and succeed.
 #
-# This file is a part of both runtime.sh and agent/runtime/node.sh. The variables that make a library fail can be set
+# This file is a part of both trimast/slurm/runtime.sh and agent/runtime/node.sh. The variables that make a library fail can be set
 # only for the ranks, because a program may also run without an mpiexec.
 
 _start_open_mpi_rank() {
