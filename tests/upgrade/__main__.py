@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -216,6 +217,30 @@ class Update:
         assert self.runs("job", "logs", "train").split()[-1] == f"{FIXED_SANDBOX}/state"
         say("a job has resumed from its checkpoint")
 
+    def submits_project(self, name: str, build: Build, *options: str) -> None:
+        """Submit a job that fails unless its project, which needs packs, has arrived whole."""
+        project = self.directory / name
+        project.mkdir()
+        data = Random(name).randbytes(5 << 20)
+        (project / "data").write_bytes(data)
+        (project / "sums").write_text(f"{sha256(data).hexdigest()}  data\n")
+        job = ("--name", name, "--project", project, *options, "--", "sha256sum", "-c", "sums")
+        build.trimast("submit", *job, masters=self.cluster.master_addresses)
+
+    def checks_new_features(self) -> None:
+        for word in ("first", "second"):
+            self.runs("submit", "--name", "again", "--replace", "--wait", "--", "echo", word)
+        assert self.runs("logs", "again") == "second\n"
+        self.runs("submit", "--name", "yearly", "--cron", "0 0 1 1 *", "--", "true")
+        self.runs("job", "wait", self.runs("job", "trigger", "yearly").strip())
+        self.runs("submit", "--name", "all", "--service", "--every-agent", "--", "sleep", "600")
+        assert eventually(lambda: self.jobs()["all"]["running"] == len(AGENTS))
+        self.runs("cancel", "all")
+        script = "srun sh -c 'echo $SLURM_PROCID >part$SLURM_PROCID'; cat part*"
+        nodes = ("--nodes", "2", "--clean")
+        assert self.runs("run", *nodes, "--", "sh", "-c", script).split() == ["0", "1"]
+        say("the new features work")
+
     def checks_forwarding(self, follower_id: str) -> None:
         """Check that this follower returns the leader's response, and not a redirect."""
         [follower] = (master for master in self.cluster.masters if master.id == follower_id)
@@ -255,6 +280,9 @@ def frameworks(old: Build, directory: Path) -> Iterator[None]:
 def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     update.submits_endless_work()
     service = update.serving()
+    gate = f"until [ -e {update.directory}/open ]; do sleep 1; done"
+    update.runs("submit", "--name", "gate", "--", "sh", "-c", gate)
+    update.submits_project("old-packs", old, "--after", "gate")
     update.outlives_first_rules()
     with frameworks(old, update.directory):
         update.works("the earlier build")
@@ -280,6 +308,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.replaces("m3", new)
         assert eventually(lambda: update.rules_version() > old_rules)
         update.works("all masters are new, all agents old")
+        update.submits_project("new-packs", new, "--wait")
         for agent in AGENTS:
             batch = update.begins_batch()
             update.replaces(agent, new)
@@ -292,7 +321,10 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     assert update.serving() == service, "the service was restarted"
     update.client = new
     update.works("all processes are new")
+    (update.directory / "open").touch()
+    update.runs("job", "wait", "old-packs")
     update.checks_checkpoint()
+    update.checks_new_features()
     update.checks_jobs()
     update.checks_schedule()
     restart(update, new)
