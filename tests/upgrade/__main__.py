@@ -324,10 +324,10 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     (update.directory / "open").touch()
     update.runs("job", "wait", "old-packs")
     update.checks_checkpoint()
-    update.checks_new_features()
     update.checks_jobs()
     update.checks_schedule()
     restart(update, new)
+    update.checks_new_features()
     update.runs("job", "cancel", "web")
     assert eventually(lambda: not update.serving())
 
