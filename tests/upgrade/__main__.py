@@ -224,7 +224,7 @@ class Update:
         data = Random(name).randbytes(5 << 20)
         (project / "data").write_bytes(data)
         (project / "sums").write_text(f"{sha256(data).hexdigest()}  data\n")
-        job = ("--name", name, "--project", project, *options, "--", "sha256sum", "-c", "sums")
+        job = ("--name", name, f"--project={project}", *options, "--", "sha256sum", "-c", "sums")
         build.trimast("submit", *job, masters=self.cluster.master_addresses)
 
     def checks_new_features(self) -> None:
