@@ -21,6 +21,7 @@ from tests.incident.documents import section
 from tests.upgrade.witness import Witness, serve_witness
 from tests.upgrade.workload import AGENTS, PRINT_SECRET, SECRETS, SMALL, Workload, check_output
 from tests.upgrade.workstation import PROXY_URL, Workstation
+from trimast.jobs.environments.inputs import OWN_PYTHON
 from trimast.master.recovery.backup import open_backup
 from trimast.model.releases import COMMAND_VERSION
 from trimast.model.version import VERSION
@@ -246,6 +247,7 @@ class _Scenario:
         wheel = publish(self._workstation.directory / "wheels", "tiny", "0.7")
         program = "python3 -c 'import tiny; print(tiny.VERSION)'"
         options = f"--name tiny-{user} {_ON_EACH_AGENT} --requirements {wheel}"
+        options += f" --python-version {OWN_PYTHON}"  # The agents cannot download another one.
         self._workstation.run(user, f"trimast submit --wait {options} -- {program}")
         output = self._workstation.run(user, f"trimast logs tiny-{user}")
         assert output == "0.7\n" * AGENTS, output
