@@ -54,7 +54,7 @@ def variable(client: Any, name: str) -> list[str]:
 
 def test_scaling_down_keeps_results(shared_cluster: ClusterFile) -> None:
     with dask_on(shared_cluster, 2, cores=2, memory="0.5G", keep_scattered=False) as client:
-        workers = client.scheduler_info()["workers"]
+        workers = client.scheduler_info(n_workers=-1)["workers"]
         assert [(w["nthreads"], w["memory_limit"]) for w in workers.values()] == [(2, 2**29)] * 2
         assert client.submit(os.getcwd).result() == os.getcwd()
         assert client._repr_html_()

@@ -221,3 +221,9 @@ def test_jobs_do_not_all_get_the_last_contents_of_a_file(job, tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     with pytest.raises(ValueError, match=r"jobs\[0\]: config.json has changed"):
         groups.submit_all(generate())
+
+
+def test_no_jobs_need_no_cluster(monkeypatch):
+    monkeypatch.delattr(groups, "connect")
+    groups.wait_all([])
+    assert groups.states(iter(())) == {}

@@ -12,13 +12,14 @@ from contextlib import suppress
 from typing import Any, Final, Unpack
 
 from dask.utils import parse_bytes, parse_timedelta
-from distributed import Security, SpecCluster, Status
+from distributed import SpecCluster, Status
 from distributed.exceptions import WorkerStartTimeoutError
 from tornado.ioloop import PeriodicCallback
 
 from trimast import jobs
 from trimast.dask.job import JobTemplate, WorkerJob, find_error
 from trimast.dask.scheduler import JobScheduler, RestoringScheduler
+from trimast.dask.worker import ClusterSecurity
 from trimast.jobs.fields import DaskFields
 from trimast.jobs.watchdog import Watchdog
 from trimast.slurm.engines import translate_dask
@@ -91,7 +92,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         self._masters = masters if isinstance(masters, str) else ",".join(masters)
         name = f"{name}-{os.urandom(4).hex()}"
         jobs.list_jobs(name=name, masters=masters)  # Fail now if there is no cluster.
-        security = Security.temporary()
+        security = ClusterSecurity.temporary()
         worker_options = {"nthreads": max(1, int(cores)), **(worker_options or {})}
         job_fields = {**request.fields, "masters": masters}
         self.template = JobTemplate(f"{name}-*", python, security, worker_options, job_fields)

@@ -5,7 +5,10 @@ import gc
 import json
 import os
 import signal
+import ssl
 import sys
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from zipfile import ZipFile
@@ -16,6 +19,39 @@ from distributed.comm import connect
 
 CONNECT_TIMEOUT_S = 10
 NANNY_OPTIONS = ("death_timeout", "host", "interface", "local_directory", "name")
+
+
+def _clear_after_failure(method: Callable[..., Any]) -> Callable[..., Any]:
+    def call(*arguments: Any, **options: Any) -> Any:
+        try:
+            return method(*arguments, **options)
+        except OSError as error:
+            if not isinstance(error, ssl.SSLError):
+                with suppress(ssl.SSLError):  # Python empties the queue when this fails.
+                    ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers("none")
+            raise
+
+    return call
+
+
+class _IndependentSocket(ssl.SSLSocket):
+    """Removes its failure from OpenSSL's error queue, where all sockets of a thread would find it.
+
+    Otherwise, one lost worker closes all connections of the scheduler; see CPython's issue 148594.
+    """
+
+    do_handshake = _clear_after_failure(ssl.SSLSocket.do_handshake)
+    read = _clear_after_failure(ssl.SSLSocket.read)
+    send = _clear_after_failure(ssl.SSLSocket.send)
+
+
+class ClusterSecurity(Security):  # type: ignore[misc]
+    """Dask's settings of TLS, with sockets that fail independently."""
+
+    def _get_tls_context(self, tls: dict[str, Any], purpose: ssl.Purpose) -> ssl.SSLContext:
+        context: ssl.SSLContext = super()._get_tls_context(tls, purpose)
+        context.sslsocket_class = _IndependentSocket
+        return context
 
 
 class InProcessNanny(Nanny):  # type: ignore[misc]
@@ -55,7 +91,7 @@ class InProcessNanny(Nanny):  # type: ignore[misc]
 async def run_worker(sandbox: Path, settings: dict[str, Any]) -> None:
     """Run a worker until the scheduler closes it or is gone."""
     address = settings["scheduler"]
-    security = Security(**settings["security"])
+    security = ClusterSecurity(**settings["security"])
     try:
         comm = await connect(address, CONNECT_TIMEOUT_S, **security.get_connection_args("worker"))
     except OSError as error:

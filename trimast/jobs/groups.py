@@ -103,6 +103,8 @@ def states(jobs: Iterable[Job | str]) -> dict[str, str]:
     Raises:
         NotFound: One of the jobs is unknown.
     """
+    if not (jobs := _as_list(jobs)):
+        return {}
     client, names, found = _resolve(jobs)
     rows = _check_rows(found, client.states([job.reference for job in found]))
     return {name: row["state"] for name, row in zip(names, rows, strict=True)}
@@ -132,6 +134,8 @@ def wait_all(jobs: Iterable[Job | str], timeout: float | None = None) -> None:
         JobFailed: All have finished, but not all successfully. It describes the first of those.
         TimeoutError: Some have not finished after `timeout` seconds.
     """
+    if not (jobs := _as_list(jobs)):  # Without a job, the cluster is not known.
+        return
     client, _, found = _resolve(jobs)
     for job, row in zip(found, _wait(client, found, "all", timeout), strict=True):
         if row["state"] != "done":
@@ -174,9 +178,13 @@ def _check_rows(jobs: Sequence[Job], rows: list[JobRow]) -> list[JobRow]:
     return rows
 
 
+def _as_list(jobs: Iterable[Job | str]) -> list[Job | str]:
+    return [jobs] if isinstance(jobs, Job | str) else list(jobs)
+
+
 def _resolve(jobs: Iterable[Job | str]) -> tuple[JobApi, list[str], list[Job]]:
     """Return the client, names and handles of jobs. A name refers to the others' cluster."""
-    given = [jobs] if isinstance(jobs, Job | str) else list(jobs)
+    given = _as_list(jobs)
     clusters = {job.masters for job in given if isinstance(job, Job)}
     if len(clusters) > 1:
         raise ValueError("jobs: must all have the same `masters`")
