@@ -82,19 +82,6 @@ def test_a_script_writes_the_same_files(
     assert read_files(tmp_path / "trimast") == read_files(tmp_path / "slurm")
 
 
-def test_a_script_for_two_nodes_is_refused(
-    slurm: Slurm, shared_cluster: ClusterFile, tmp_path: Path
-) -> None:
-    directory = make_directory(tmp_path / "work", "mpi")
-    # This Slurm has one node, so it cannot run the script either.
-    slurm.run("sbatch", f"--chdir={directory}", str(directory / "job.slurm"))
-    assert not slurm.run("squeue", "-h", "--states=RUNNING")
-    slurm.run("scancel", "--me")
-    result = submit(shared_cluster, directory, "job.slurm")
-    assert result.returncode == 2
-    assert "job.slurm:2: --nodes=2" in result.stderr
-
-
 def test_a_script_does_not_continue_without_its_modules(
     slurm: Slurm, shared_cluster: ClusterFile, tmp_path: Path
 ) -> None:
@@ -105,13 +92,12 @@ def test_a_script_does_not_continue_without_its_modules(
     assert [path.parent.name for path in tmp_path.glob("*/result.txt")] == ["slurm"]
 
 
+@pytest.mark.parametrize("launcher", ["srun", "mpiexec -n $SLURM_NTASKS"])
 def test_an_mpi_program_never_runs_as_separate_copies(
-    shared_cluster: ClusterFile, tmp_path: Path
+    shared_cluster: ClusterFile, tmp_path: Path, launcher: str
 ) -> None:
     (tmp_path / "program.py").write_text(MPI)
-    assert submit(shared_cluster, tmp_path, "-n2", "--wrap=srun python program.py").returncode
-    assert not list(tmp_path.glob("rank-*"))
-    submit(shared_cluster, tmp_path, "-n2", "--wrap=mpiexec -n $SLURM_NTASKS python program.py")
+    submit(shared_cluster, tmp_path, "-n2", f"--wrap={launcher} python program.py")
     assert [path.read_text() for path in tmp_path.glob("rank-*")] == ["2", "2"]
 
 

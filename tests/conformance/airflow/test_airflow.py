@@ -8,7 +8,7 @@ import sqlite3
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from random import Random
 
@@ -89,7 +89,7 @@ def test_dags_finish_while_leaders_are_killed(
 
 def states(home: Path) -> list[str]:
     """Of the runs of all DAGs."""
-    with sqlite3.connect(f"file:{home}/airflow.db?mode=ro", uri=True) as database:
+    with closing(sqlite3.connect(f"file:{home}/airflow.db?mode=ro", uri=True)) as database:
         return [state for (state,) in database.execute("SELECT state FROM dag_run")]
 
 

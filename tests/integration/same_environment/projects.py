@@ -57,7 +57,9 @@ class Spelling(NamedTuple):
     local: str = "$RUN python probe.py"
 
 
-_PIP_INSTALL: Final = "python3 -m venv --without-pip .venv; pip --python .venv install --no-deps"
+_PIP_INSTALL: Final = (
+    "$SDK_PYTHON -m venv --without-pip .venv; pip --python .venv install --no-deps"
+)
 _PDM_ADD: Final = 'test -z "$SHARED" || pdm add --dev --no-sync -e "$SHARED"'
 """The form of a path in the settings of PDM depends on the build backend."""
 _WRITE_PYLOCK: Final = """case $SHARED in

@@ -183,6 +183,7 @@ def open_workplace(*, is_offline: bool) -> Iterator[Workplace]:
             "HOME": str(home),
             "PATH": f"{home}/bin:/usr/bin:/bin",
             "PDM_CHECK_UPDATE": "false",
+            "PIPENV_DONT_LOAD_ENV": "1",  # Otherwise, `pipenv run` in a job is refused.
             "PIP_DISABLE_PIP_VERSION_CHECK": "1",
             "SDK_PYTHON": sys.executable,
             "TRIMAST_CLUSTERS": str(directory / "users/ann"),

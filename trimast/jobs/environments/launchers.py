@@ -156,7 +156,8 @@ def check_launchers(command: str | Sequence[str], project: Path) -> None:
     for position, (tool, action) in enumerate(pairwise(words)):
         if (tool, action) == ("pipenv", "run"):
             scripts = read_toml(project / PIPFILE).get("scripts", {})
-            sets_variables = (project / ".env").is_file()
+            is_off = os.environ.get("PIPENV_DONT_LOAD_ENV", "").lower() in ("1", "true")
+            sets_variables = (project / ".env").is_file() and not is_off
         elif (tool, action) == ("pdm", "run"):
             settings = read_toml(project / PYPROJECT).get("tool", {}).get("pdm", {})
             scripts = settings.get("scripts", {})
