@@ -113,7 +113,7 @@ def test_finished_work_waits_for_its_store(cluster: JoinedCluster, store: StoreS
     assert cluster.run("logs", "work", "--results", store.url, user="alice") == "ran\n"
 
 
-def test_input_of_a_lost_agent_is_computed_again_while_its_readers_fill_the_cluster(
+def test_input_of_lost_holders_is_computed_again_while_its_readers_fill_the_cluster(
     cluster: JoinedCluster,
 ) -> None:
     gate = cluster.directory / "gate"
@@ -123,9 +123,10 @@ def test_input_of_a_lost_agent_is_computed_again_while_its_readers_fill_the_clus
     gate.touch()
     await_success(cluster, "parts")
 
-    doomed = cluster.machines[-1]
-    cluster.kill(doomed, "agent")
-    kill_tasks_under(doomed / "agent")
+    for holder in cluster.machines[-2:]:
+        cluster.kill(holder, "agent")
+        kill_tasks_under(holder / "agent")
+    cluster.set_up("join", cluster.token("agent"))
     submit(cluster, "total", "--count 8 --input-from parts", READ_PARTS)
     cluster.kill(cluster.leader())
     await_reason(cluster, "total", "trimast job retry --lost parts")

@@ -43,14 +43,15 @@ class ProcessIdentity:
 
 
 def identify_process(pid: int) -> ProcessIdentity | None:
-    """Return the identity of a process, or None if it does not exist or is a zombie."""
+    """Return the identity of a process, or None if it does not exist or has exited."""
     try:
         text = Path(f"/proc/{pid}/stat").read_bytes()
     except OSError:
         return None
     # The second field, the name, may contain spaces and brackets.
     fields = text[text.rindex(b")") + 2 :].split()
-    if fields[0][0] in _GONE_STATES:
+    # Until its other threads have exited too, a zombie keeps its ports and locks.
+    if fields[0][0] in _GONE_STATES and int(fields[17]) <= 1:
         return None
     return ProcessIdentity(pid, int(fields[19]))
 

@@ -36,7 +36,9 @@ _BUILDS: Final = 'trimast_agent_environment_builds_total{result="built"}'
 
 def network_variables() -> dict[str, str]:
     """Return the variables with which this machine reaches the model hub."""
-    return {name: value for name, value in os.environ.items() if _NETWORK_VARIABLE.fullmatch(name)}
+    found = {name: value for name, value in os.environ.items() if _NETWORK_VARIABLE.fullmatch(name)}
+    # The hub's client cannot wait for longer than `epoll` can.
+    return found | {"HF_HUB_ETAG_TIMEOUT": "600"}
 
 
 class Laptop:

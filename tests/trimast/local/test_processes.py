@@ -153,3 +153,14 @@ def test_a_launcher_is_found_if_it_runs_isolated(tmp_path: Path) -> None:
             assert eventually(lambda: any(launchers_under(tmp_path)))
         finally:
             launcher.kill()
+
+
+def test_a_process_is_alive_until_its_last_thread_has_exited():
+    code = "threading.Thread(target=sys.stdin.read).start(); ctypes.CDLL(None).pthread_exit(0)"
+    command = [sys.executable, "-c", f"import ctypes, sys, threading; {code}"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as child:
+        process = identify_process(child.pid)
+        assert eventually(lambda: ") Z " in Path(f"/proc/{child.pid}/stat").read_text())
+        assert is_alive(process)
+        child.kill()
+        assert eventually(lambda: not is_alive(process))
