@@ -110,7 +110,7 @@ def test_launchers_are_found_by_the_directory_of_their_agent(tmp_path: Path) -> 
         LAUNCHER_MODULE, [str(tmp_path / "a1" / "launcher"), "60"], tmp_path / "log"
     )
     try:
-        assert list(launchers_under(tmp_path)) == [launcher]
+        assert eventually(lambda: list(launchers_under(tmp_path)) == [launcher])
         assert list(launchers_under(tmp_path / "a1")) == [launcher]
         assert list(launchers_under(tmp_path / "a")) == []
     finally:
@@ -125,6 +125,7 @@ def test_a_launcher_is_found_by_any_name_of_its_directory(tmp_path: Path) -> Non
     arguments = [str(tmp_path / "chosen" / "launcher"), "60"]
     launcher = start_detached(LAUNCHER_MODULE, arguments, tmp_path / "log")
     try:
+        assert eventually(lambda: any(launchers_under(tmp_path)))
         for name in ("chosen", "data", "disk"):
             assert list(launchers_under(tmp_path / name)) == [launcher]
     finally:
