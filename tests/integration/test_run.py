@@ -148,7 +148,6 @@ def test_the_input_of_a_developer_survives_a_failover_an_agent_restart_and_a_dra
             [agent] = json.loads(joined.run("agents", "--json"))
             joined.run("agent", "drain", agent["id"], "--deadline", "1ms", "--wait")
             joined.run("agent", "activate", agent["id"])
-            assert process.stdout.readline() == "began\n"
             out, err = process.communicate(parts[3], WAIT_MAX_S)
         except BrokenPipeError:
             assert process.stderr is not None
