@@ -171,7 +171,11 @@ def test_a_login_survives_a_request_that_fails_once(department: Department, path
 
 
 @pytest.mark.parametrize("path", ["/token", "/userinfo"])
-def test_a_lasting_failure_ends_the_login_with_its_cause(department: Department, path: str) -> None:
+def test_a_lasting_failure_ends_the_login_with_its_cause(
+    department: Department, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Earlier tests may have used up this address's rate, and the backoff multiplies the delay.
+    monkeypatch.setattr("trimast.net.client.device_flow.SLOW_DOWN_S", 0.1)
     department.set_provider(Behavior())
     department.provider.behavior.failures[path] = [503] * 100
     assert f"{path} responds with status 503" in department.sign_on("paul", code=1)
