@@ -54,7 +54,8 @@ _resolve_conflicts() {
     done <"$_work/conflicts"
     if IFS= read -rd '' _path <"$_work/conflicts"; then
         _path=${_path#./}
-        echo "trimast: files such as $_path were written on several nodes; the version of node $1 is $_path.node$1" >&2
+        echo "trimast: several nodes have written $_path, and the version of node $1 is in $_path.node$1;" \
+            "put the rank into the file's name, or write it to \$TMPDIR" >&2
     fi
     (cd "$_work/files" && xargs -0r rm -f <"$_work/own")
 }
@@ -73,10 +74,12 @@ _unpack_changes() {
     _cut_paths "$_work/changed" >"$_work/own"
     comm -z23 "$_work/removed" "$_work/own" | sort -zr | xargs -0r rm -fd 2>/dev/null
     _resolve_conflicts "$1" && cp -RPl --remove-destination "$_work/files/." . || return
+    # The command would take one node's part of a file for the whole.
+    [[ ! -s $_work/conflicts ]] || return
     {
         _select_files "$_known" <(_cut_paths "$_work/received" | sort -zm - "$_work/removed") -v 1
         _select_files "$_work/received" "$_work/own" -v 1
-        _select_files "$_work/changed" <(comm -z23 "$_work/contested" "$_work/conflicts")
+        _select_files "$_work/changed" "$_work/contested"
     } | sort -z >"$_work/known" && mv "$_work/known" "$_known" && rm -rf "$_work"
 }
 

@@ -23,7 +23,7 @@ _FOOTERS: Final = (
     "Stacktrace:",  # Julia
     "in expression starting at ",  # Julia
     "trimast: srun: task ",
-    "trimast: files such as ",
+    "trimast: cannot exchange the changed files ",
 )
 _FRAME: Final = re.compile(r" {1,16}(at |from |@ |\[[0-9]{1,9}\] |\.\.\. [0-9]{1,9} more)")
 """Matches the stack frames that Java, JavaScript, Ruby and Julia print below an error."""

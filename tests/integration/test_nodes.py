@@ -210,9 +210,27 @@ def test_concurrent_steps_lose_no_line(cluster: NodeCluster) -> None:
     assert run_script(cluster, body) == ["6", "84"]
 
 
-def test_no_version_of_a_file_is_lost_and_none_is_stale(cluster: NodeCluster) -> None:
+@pytest.mark.parametrize(
+    "launcher", ["srun -n2", "mpiexec.mpich -ppn 1 -n 2", "mpiexec.openmpi -N 1"]
+)
+def test_a_job_fails_and_keeps_both_versions_if_two_nodes_write_one_file(
+    cluster: NodeCluster, launcher: str
+) -> None:
+    step = f"{launcher} sh -c 'sleep 1; hostname >>all; sleep 1'"
+    cluster.write(
+        "job.sh", f"#!/bin/bash\n#SBATCH -N2 --ntasks-per-node=2\n{step}\ncat all; true\n"
+    )
+    result = cluster.run(f"trimast run --name both {PLAIN} job.sh")
+    assert result.code != 0
+    assert "several nodes have written all" in result.err + result.out
+    kept = "rm -rf ../both; trimast job fetch --partial both ../both >&2; cat ../both/0/all*"
+    assert sorted(cluster.read(kept).split()) == ["agent-2", "agent-3"]
+
+
+def test_no_version_of_a_file_is_stale(cluster: NodeCluster) -> None:
     body = """
-        for step in a b; do srun -n2 sh -c "echo same >same; echo $step\\$SLURM_NODEID >>log"; done
+        srun -n2 sh -c 'echo same >same'
+        for node in 0 1 0 1; do srun -r$node -n1 sh -c "echo $node >>log"; done
         echo old >sent; sbcast sent sent; echo new >sent; srun -r1 -n1 cat sent
         ln -s log link; touch kind; srun -r1 -n1 sh -c 'rm link kind; mkdir kind'
         for file in log*; do echo $file $(cat $file); done
@@ -220,7 +238,7 @@ def test_no_version_of_a_file_is_lost_and_none_is_stale(cluster: NodeCluster) ->
     """
     assert run_script(cluster, body) == [
         "kind/",
-        *("log a0 b0", "log.node1 a0 b1", "log.node1.~1~ a1"),
+        "log 0 1 0 1",
         *("new", "same", "sent"),
     ]
 
