@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from trimast.jobs import groups
 from trimast.jobs.api import JobApi
 from trimast.jobs.batches import submit_in_batches
 from trimast.jobs.description import new_name
+from trimast.jobs.watched_files import WatchedFiles
 from trimast.model.jobs.names import BATCH_JOBS_MAX
 from trimast.net.client.api_client import ApiClient, _Write
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
@@ -221,6 +223,50 @@ def test_jobs_do_not_all_get_the_last_contents_of_a_file(job, tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     with pytest.raises(ValueError, match=r"jobs\[0\]: config.json has changed"):
         groups.submit_all(generate())
+
+
+def watch(*steps, **job):
+    watched = WatchedFiles()
+    for position, step in enumerate(steps):
+        step()
+        watched.add(position, {"command": ["python", "fit.py"], **job})
+    watched.check_unchanged()
+
+
+@pytest.mark.parametrize("marker", ["pyproject.toml", "run/fit.py"])
+@pytest.mark.parametrize("texts", [("1", "10"), ("1\n", "2\n"), ("1\n", "20\n")])
+def test_a_rewritten_file_of_the_project_is_noticed(marker, texts, tmp_path, monkeypatch):
+    (tmp_path / "run").mkdir()
+    (tmp_path / marker).touch()
+    monkeypatch.chdir(tmp_path / "run")
+    settings = (tmp_path / marker).with_name("settings.py")
+    with pytest.raises(ValueError, match=r"jobs\[0\]: (../)?settings.py has changed"):
+        watch(*(partial(settings.write_text, text) for text in texts))
+
+
+@pytest.mark.parametrize("job", [{"files": ["../conf"]}, {"project": "../conf"}])
+def test_a_rewritten_file_of_another_directory_is_noticed(job, tmp_path, monkeypatch):
+    for name in ("run", "conf"):
+        (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / "run")
+    with pytest.raises(ValueError, match="conf/rate has changed"):
+        watch(*(partial(Path("../conf/rate").write_text, text) for text in "12"), **job)
+
+
+def test_a_generator_may_log_and_write_new_or_ignored_files(tmp_path, monkeypatch):
+    def write(number):
+        Path(f"rate-{number}.json").write_text(str(number))
+        Path("study.db").write_text(str(number))
+        Path("common.json").write_text("{}")
+        with open("sweep.log", "a") as log:
+            print(number, file=log)
+
+    monkeypatch.chdir(tmp_path)
+    Path(".gitignore").write_text("*.db\n")
+    steps = [partial(write, number) for number in range(3)]
+    watch(*steps)
+    with pytest.raises(ValueError, match=r"sweep\.log has changed"):
+        watch(*steps, files="sweep.log")
 
 
 def test_no_jobs_need_no_cluster(monkeypatch):

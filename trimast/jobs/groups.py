@@ -9,7 +9,7 @@ from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.errors import warn_about, warn_about_caveats
 from trimast.jobs.job import Job
 from trimast.jobs.keywords import description
-from trimast.jobs.named_files import NamedFiles
+from trimast.jobs.watched_files import WatchedFiles
 from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 
@@ -36,8 +36,8 @@ def submit_all(
             name an earlier one in `after`.
 
     Raises:
-        ValueError: A job has no valid `command` or `items`, or a generator has changed a file that
-            an earlier job names. Files are read after the last job. No job was submitted.
+        ValueError: A job has no valid `command` or `items`, or a generator has rewritten a file
+            of an earlier job. Files are read after the last job. No job was submitted.
         SubmissionFailed: Some jobs were not accepted. It has the outcome of each job.
         KeyboardInterrupt: Like any other exception that interrupts the submission, it gets a note
             that names the accepted jobs, and the attribute `outcomes` for the jobs that were sent.
@@ -48,7 +48,7 @@ def submit_all(
         wait_all(jobs)
     """
     described = []
-    named_files = NamedFiles()
+    watched_files = WatchedFiles()
     for position, fields in enumerate(jobs):
         given: dict[str, Any] = {"command": None, **fields}
         try:
@@ -56,8 +56,8 @@ def submit_all(
         except ValueError as error:
             raise ValueError(f"jobs[{position}]: {error}") from None
         if not isinstance(jobs, Sequence):
-            named_files.add(position, described[-1])
-    named_files.check_unchanged()
+            watched_files.add(position, described[-1])
+    watched_files.check_unchanged()
     addresses = as_addresses(masters)
     responses: list[Outcome] = []
     try:
