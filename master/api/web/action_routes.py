@@ -135,7 +135,8 @@ def _list_cron_actions(job: JobRecord) -> Iterator[Action]:
     if job.held:
         yield Action("release", "Release", _SCHEDULE_RESUMES)
     else:
-        yield Action("trigger", "Run now", "A run starts now. The schedule stays as it is.")
+        effect = "A run starts now, if the job's overlap rule allows. The schedule stays as it is."
+        yield Action("trigger", "Run now", effect)
         effect = "Its runs are skipped until it is released. A run that has started continues."
         yield Action("hold", "Hold", effect)
     effect = "Its schedule ends. A run that has started continues, unless you cancel it too."
