@@ -57,7 +57,7 @@ def rank(row: Row) -> tuple[bool, float]:
 
 def choose_sizes(case: Case, choices: Sequence[str]) -> list[int]:
     named = {"small": case.sizes[0], "large": case.sizes[-1]}
-    return [named[choice] if choice in named else int(choice) for choice in choices]
+    return sorted({named[choice] if choice in named else int(choice) for choice in choices})
 
 
 def main() -> None:

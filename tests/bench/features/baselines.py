@@ -1,16 +1,20 @@
 """The plain ways to do what Trimast does, without a scheduler, replication or checks."""
 
 import os
+import smtplib
 import socket
+import ssl
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 from tests.bench.build_cluster import USER
 from tests.bench.features.station import Interface, Station
+from tests.harness.programs import mail_server
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind, host_name_of
 from trimast.model.units import MIB
@@ -76,3 +80,14 @@ def time_request(station: Station, interface: Interface) -> float:
 
 def time_xargs(station: Station, count: int) -> float:
     return station.run("sh", "-c", f"seq {count} | xargs -P2 -n1 /bin/true").took_s
+
+
+def time_mails(server: mail_server.MailServer, authority: Path) -> float:
+    """Return the seconds in which one connection sends the server's messages again."""
+    began_s = time.monotonic()
+    with smtplib.SMTP("127.0.0.1", urlsplit(server.url).port or 0) as smtp:
+        smtp.starttls(context=ssl.create_default_context(cafile=authority))
+        smtp.login(mail_server.USER, mail_server.PASSWORD)
+        for message in list(server.messages):
+            smtp.send_message(message)
+    return time.monotonic() - began_s

@@ -2,7 +2,9 @@
 
 import json
 import sys
+import time
 from collections.abc import Callable, Generator
+from contextlib import closing
 from functools import partial
 from itertools import count
 from typing import Final, NamedTuple
@@ -10,10 +12,12 @@ from typing import Final, NamedTuple
 from tests.bench import hyperqueue
 from tests.bench.checkpoints.move import time_copy, time_move
 from tests.bench.features import inputs
-from tests.bench.features.baselines import time_pipe, time_request, time_xargs
+from tests.bench.features.baselines import time_mails, time_pipe, time_request, time_xargs
 from tests.bench.features.inputs import Results
 from tests.bench.features.station import Interface, Station
+from tests.harness.company_ca import create_private_tls
 from tests.harness.conditions import eventually
+from tests.harness.programs import mail_server
 from trimast.model.units import MIB
 from trimast.process.uv import find_uv
 
@@ -138,11 +142,13 @@ def submit_batch(station: Station, interface: Interface, size: int) -> _Rounds:
         yield took_s, time_request(station, interface)
 
 
-def _submit_waiting(station: Station, interface: Interface, size: int) -> tuple[str, float]:
+def _submit_waiting(
+    station: Station, interface: Interface, size: int, **fields: object
+) -> tuple[str, float]:
     """Submit jobs that no agent can run, and return their label and the seconds."""
     label = station.new_name()
     job = {"command": ["true"], "constraints": ["rack=none"], "labels": {"batch": label}}
-    jobs = [job | {"name": f"{label}-{number}"} for number in range(size)]
+    jobs = [job | fields | {"name": f"{label}-{number}"} for number in range(size)]
     path = station.new_directory() / "jobs.jsonl"
     path.write_text("\n".join(map(json.dumps, jobs)))
     if interface is CLI:
@@ -229,6 +235,45 @@ def trigger_job(station: Station, interface: Interface, size: int) -> _Rounds:
         yield took_s, time_request(station, interface)
 
 
+def run_everywhere(station: Station, interface: Interface, size: int) -> _Rounds:
+    while True:
+        name = station.new_name()
+        marks = station.cluster.scratch / name
+        script = f"mkdir -p {marks}; mktemp -p {marks}; exec sleep 600"
+        job = {"name": name, "command": script, "service": True, "every_agent": True}
+        if interface is CLI:
+            options = ("--name", name, "--service", "--every-agent")
+            timing = station.cli("submit", *options, "--", "sh", "-c", script)
+        elif interface is PYTHON:
+            timing = station.python(f"submit(**{job!r})")
+        else:
+            timing = station.http("/v1/jobs", "--data", json.dumps(job))
+        assert eventually(lambda marks=marks: len(list(marks.glob("*"))) == size)
+        ended_s = max(mark.stat().st_mtime for mark in marks.iterdir())
+        station.cli("cancel", name)
+        yield ended_s - timing.began_s, time_request(station, interface)
+
+
+def notify(station: Station, interface: Interface, size: int) -> _Rounds:
+    """Time from the cancellation of waiting jobs until the last of their mails has arrived."""
+    admin = Station(station.cluster, "admin")
+    directory = admin.new_directory()
+    (directory / "login").touch(0o600)
+    (directory / "login").write_text(f"{mail_server.USER} {mail_server.PASSWORD}")
+    with closing(mail_server.MailServer(create_private_tls(directory))) as server:
+        server.start()
+        admin.cli("config", "set", "notify_ca_file", directory / "ca.pem")
+        admin.cli("config", "set", "mail_server", server.url)
+        admin.cli("config", "set", "mail_credentials", directory / "login")
+        while True:
+            server.messages.clear()
+            fields = {"notify": ["ada@example.org"], "notify_on": ["end"]}
+            label, _ = _submit_waiting(station, interface, size, **fields)
+            began_s = station.cli("cancel", "--label", f"batch={label}", "--yes").began_s
+            assert eventually(lambda: len(server.messages) == size, 600, every_s=0.005)
+            yield time.time() - began_s, time_mails(server, directory / "ca.pem")
+
+
 def back_up(station: Station, interface: Interface, size: int) -> _Rounds:
     inputs.run_instances(station, size)
     admin = Station(station.cluster, "admin")
@@ -281,6 +326,8 @@ CASES: Final = {
     "step": Case(gather_files, _CLIENTS, *_FILES, "pipe"),
     "replace": Case(replace_job, _CLIENTS, (1, 1_000), "instances", "one request"),
     "trigger": Case(trigger_job, _ALL, (1, 1_000), "instances", "one request"),
+    "every-agent": Case(run_everywhere, _ALL, (2,), "agents", "one request"),
+    "notify": Case(notify, (CLI,), (1, 500), "mails", "smtplib"),
     "backup": Case(back_up, (CLI, HTTP), *_INSTANCES, "pipe"),
     "environment": Case(first_start, _CLIENTS, (1, 2), "packages", "uv", 3.2),
     "map": Case(map_calls, (PYTHON,), (10, 10_000), "calls", "multiprocessing"),

@@ -2,6 +2,7 @@
 
 import email
 import email.policy
+import logging
 import socket
 import ssl
 from email.message import Message
@@ -13,6 +14,8 @@ from aiosmtpd.smtp import AuthResult
 USER = "robot"
 PASSWORD = "correct horse"
 UNKNOWN = "nobody@example.org"
+
+logging.getLogger("mail.log").setLevel(logging.ERROR)  # aiosmtpd warns about itself at each login.
 
 
 class MailServer:
