@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -209,6 +210,7 @@ class RulesFile:
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / RULES_FILE_NAME
+        self._disk = ThreadPoolExecutor(1, "rules")
         self._apply(self._read())
 
     @property
@@ -223,11 +225,14 @@ class RulesFile:
     def authorities_pem(self) -> bytes:
         return self._rules.authorities_pem
 
-    def keep(self, rules: AccessRules) -> None:
-        """Apply the rules and write them to disk."""
+    def keep(self, rules: AccessRules) -> Future[None] | None:
+        """Apply new rules, and return their write. A hung disk must not silence the agent."""
         if rules == self._rules:
-            return  # Every leader sends them.
+            return None  # Every leader sends them.
         self._apply(rules)
+        return self._disk.submit(self._write, rules)
+
+    def _write(self, rules: AccessRules) -> None:
         try:
             write_private(self._path, encode(rules))
         except OSError as error:

@@ -1,7 +1,9 @@
 """Code without any declaration runs on agents that lack the user's files. This needs the index."""
 
+import os
 import re
 import shutil
+import sys
 
 import pytest
 
@@ -25,8 +27,8 @@ def test_scripts_and_maps_get_what_pip_has_installed(
     with start_remote_cluster() as remote:
         laptop = remote.laptop
         shutil.copy(build_wheel(tmp_path_factory), laptop.home)
-        # The pip of Debian 12 writes no RECORD for pysyncobj.
-        laptop.run("/usr/bin/python3 -m venv .venv; .venv/bin/pip install -q --no-compile ../*.whl")
+        laptop.run(f"{os.path.realpath(sys.executable)} -m venv .venv")
+        laptop.run(".venv/bin/pip install -q --no-compile ../*.whl")
         laptop.run("uv venv -q ../paper; uv pip install -q --python ../paper six==1.15.0")
         remote.log_in("ada")
         laptop.write("squares.py", f"{SQUARES}print(squares[:3])")

@@ -4,11 +4,13 @@ import asyncio
 import json
 import os
 from pathlib import Path
+from threading import Event
 
 import pytest
 
 from tests.harness.agent.http_routes import showing
 from tests.harness.certificates import NOW, issued
+from trimast.agent.auth import guard
 from trimast.agent.auth.guard import AGENT_ROUTES, RULES_FILE_NAME, RulesFile, add_audit_routes
 from trimast.auth.hash_chain import ChainedFile
 from trimast.auth.identification import Identifier
@@ -91,7 +93,7 @@ RULES = AccessRules(3, b"authorities", (ALICE,), (("alice", Grant(Level.VIEWER, 
 
 
 def test_rules_hold_after_a_restart(tmp_path: Path) -> None:
-    RulesFile(tmp_path).keep(RULES)
+    RulesFile(tmp_path).keep(RULES).result()
     kept = RulesFile(tmp_path)
     assert kept.rules == RULES
     assert kept.knows(IdentityKind.USER, "alice", b"k2")
@@ -113,16 +115,26 @@ def test_without_rules_every_certificate_is_refused(
         identifier.principal(issued(kind, "anybody").certificate_pem)
 
 
+def test_rules_apply_while_the_disk_hangs(tmp_path: Path, monkeypatch) -> None:
+    thawed = Event()
+    monkeypatch.setattr(guard, "write_private", lambda *_: thawed.wait(60))
+    rules = RulesFile(tmp_path)
+    write = rules.keep(RULES)
+    assert rules.knows(IdentityKind.USER, "alice", b"k2")
+    assert not write.done()
+    thawed.set()
+
+
 def test_a_damaged_file_is_replaced_by_the_next_leader(tmp_path: Path) -> None:
     (tmp_path / RULES_FILE_NAME).write_bytes(b"\xff" * 9)
     rules = RulesFile(tmp_path)
-    rules.keep(RULES)
+    rules.keep(RULES).result()
     assert RulesFile(tmp_path).rules == RULES
 
 
 def test_outdated_rules_do_not_return_after_a_failed_write(tmp_path: Path) -> None:
     rules = RulesFile(tmp_path)
-    rules.keep(RULES)
+    rules.keep(RULES).result()
     (tmp_path / f".{RULES_FILE_NAME}.{os.getpid()}.new").mkdir()
-    rules.keep(AccessRules(4, b"authorities"))
+    rules.keep(AccessRules(4, b"authorities")).result()
     assert not RulesFile(tmp_path).has_rules
