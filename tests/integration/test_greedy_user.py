@@ -99,7 +99,7 @@ def run_small_jobs(scene: Scene, random: Random) -> str:
     name = scene.submit(GREEDY, f"step=1; {step}; true", "--count", str(STEPS))
 
     def is_refused() -> bool:
-        return "has the most" in scene.cluster.run("explain", "job", name, user=GREEDY)
+        return "short of disk space" in scene.cluster.run("explain", "job", name, user=GREEDY)
 
     assert eventually(lambda: scene.has_finished(GREEDY, name) or is_refused())
     return name

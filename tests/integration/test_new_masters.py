@@ -29,6 +29,7 @@ def test_the_files_of_a_job_survive_the_first_master_as_soon_as_others_have_join
             cluster.set_up("join", cluster.token("master"))
         token = cluster.token("agent")
         only_root = ssl.create_default_context(cadata=ROOT.pem.decode())
+        only_root.verify_flags &= ~ssl.VERIFY_X509_STRICT  # The test's root has no key usage.
         for machine in cluster.machines:
             with urlopen(f"https://{cluster.address(machine)}:5050/ready", context=only_root):
                 pass

@@ -142,6 +142,12 @@ def test_the_code_is_followed_from_the_command(line: str, files: dict[str, str])
     assert find_subjects(line, files) == ["data"]
 
 
+def test_a_directory_is_not_the_program_of_its_name() -> None:
+    files = {"Makefile": "all:\n\tls data"}
+    assert find_subjects("-- ls /opt/make/bin", files) == []
+    assert find_subjects("-- /usr/bin/make", files) == ["data"]
+
+
 TOTAL = {"a.py": "glob('data/*.csv')"}
 
 

@@ -193,8 +193,7 @@ async def run_demo(directory: Path, console: Console) -> Result:
     start_s = time.monotonic()
     api = ApiClient(list(cluster.http_addresses.values()), WAIT_S)
     with api:
-        fields = {**word_count(packages, ledger), "project": "none", "requirements": "none"}
-        await asyncio.to_thread(JobApi(api).submit, fields)
+        await asyncio.to_thread(JobApi(api).submit, word_count(packages, ledger))
     # No client is connected from here on; the masters do the rest.
     console.print(
         f"submitted a job that counts the words of Python's standard library: "
@@ -266,6 +265,10 @@ def word_count(packages: Sequence[Package], ledger: Path) -> dict[str, Any]:
         "items": [f"{package.name} {package.directory}" for package in packages],
         "cpus": 0.5,
         "memory": 32,
+        # Nothing of the user's directory or shell may affect the demo.
+        "project": "none",
+        "requirements": "none",
+        "clean": True,
     }
 
 

@@ -140,7 +140,8 @@ class CodeReader:
             self.variables.setdefault(name, source)
         modules = [*list_modules(text), *re.findall(r"(?:-m +|module\(.)([\w.]+)", text)]
         if is_shell:
-            for program in dict.fromkeys(re.findall(r"[\w-]+", text)):
+            # With its slash, a directory differs from a program of the same name.
+            for program in dict.fromkeys(re.findall(r"[\w-]+/?", text)):
                 modules += self._entry_points.get(program, ())
                 for pattern in _DEFAULT_FILES.get(program, ()):
                     self._note_path(Mention(pattern), [self._cwd], source)
