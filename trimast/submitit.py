@@ -199,7 +199,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
             groups = [calls]
         described = [self._describe_job(group, given, request, tasks) for group in groups]
         try:
-            jobs.submit_all(with_only_logs(fields) for fields, _ in described)
+            jobs.submit_all([with_only_logs(fields) for fields, _ in described])
         except jobs.SubmissionFailed as failure:
             # The caller gets no handles, so nothing else could stop the accepted jobs.
             for outcome in failure.outcomes:

@@ -44,7 +44,7 @@ def submit_all(
 
     Example::
 
-        jobs = submit_all({"command": ["./fit", name], "memory": size} for name, size in inputs)
+        jobs = submit_all([{"command": ["./fit", name], "memory": size} for name, size in inputs])
         wait_all(jobs)
     """
     described = []

@@ -189,7 +189,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self._unfinished |= names
         outcomes: Sequence[jobs.Job | Exception]
         try:
-            outcomes = jobs.submit_all(map(with_only_logs, described))
+            outcomes = jobs.submit_all([with_only_logs(fields) for fields in described])
         except jobs.SubmissionFailed as failure:
             outcomes = failure.outcomes
         outage = None
