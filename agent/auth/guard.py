@@ -225,10 +225,10 @@ class RulesFile:
     def authorities_pem(self) -> bytes:
         return self._rules.authorities_pem
 
-    def keep(self, rules: AccessRules) -> Future[None] | None:
-        """Apply new rules, and return their write. A hung disk must not silence the agent."""
+    def keep(self, rules: AccessRules) -> Future[None]:
+        """Apply the rules, and return their write. A hung disk must not silence the agent."""
         if rules == self._rules:
-            return None  # Every leader sends them.
+            return self._disk.submit(lambda: None)  # Every leader sends them.
         self._apply(rules)
         return self._disk.submit(self._write, rules)
 

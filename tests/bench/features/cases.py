@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator
 from contextlib import closing
 from functools import partial
 from itertools import count
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.bench import hyperqueue
@@ -248,10 +249,14 @@ def run_everywhere(station: Station, interface: Interface, size: int) -> _Rounds
             timing = station.python(f"submit(**{job!r})")
         else:
             timing = station.http("/v1/jobs", "--data", json.dumps(job))
-        assert eventually(lambda marks=marks: len(list(marks.glob("*"))) == size)
+        assert eventually(partial(_has_entries, marks, size))
         ended_s = max(mark.stat().st_mtime for mark in marks.iterdir())
         station.cli("cancel", name)
         yield ended_s - timing.began_s, time_request(station, interface)
+
+
+def _has_entries(directory: Path, size: int) -> bool:
+    return len(list(directory.glob("*"))) == size
 
 
 def notify(station: Station, interface: Interface, size: int) -> _Rounds:
