@@ -46,7 +46,7 @@ KEY_HEADER: Final = "Trimast-Node-Key"
 CALLS_MAX: Final = 512
 """The open calls from and to one instance. The first node has one for each other node and step."""
 START_WAIT_S: Final = 3_600.0
-"""How long the other instance may take to start."""
+"""The maximum time to wait for the target instance to start."""
 CONNECT_WAIT_S: Final = 30.0
 RETRY_MAX_S: Final = 1.0
 KEEPALIVE_IDLE_S: Final = 15

@@ -32,8 +32,10 @@ class WatchedFiles:
         self._directories: set[str] = set()
 
     def add(self, position: int, job: Mapping[str, Any]) -> None:
-        files = list(_list_paths(job.get("files")))
-        named = [*files, *_list_paths(_split(job["command"]))]
+        command = job["command"]
+        words = command.split() if isinstance(command, str) else command
+        files = _list_paths(job.get("files"))
+        named = [*files, *_list_paths(words)]
         self._named.update(named)
         for path in (*named, *self._walk_new_directories(job, files)):
             if path not in self._first_seen and (version := _describe(path)):
@@ -65,14 +67,11 @@ class WatchedFiles:
                     yield from (entry.path for entry in selection.entries)
 
 
-def _split(command: object) -> object:
-    return command.split() if isinstance(command, str) else command
-
-
-def _list_paths(words: object) -> Iterator[str]:
-    for word in words if isinstance(words, list | tuple) else [words]:
-        if isinstance(word, str | os.PathLike):
-            yield os.path.abspath(os.fsdecode(word).rpartition("=")[2])
+def _list_paths(field: object) -> list[str]:
+    """Return the absolute paths that one or several words may name, also as in `--input=PATH`."""
+    values = field if isinstance(field, list | tuple) else [field]
+    words = [os.fsdecode(value) for value in values if isinstance(value, str | os.PathLike)]
+    return [os.path.abspath(word.rpartition("=")[2]) for word in words]
 
 
 def _describe(path: str) -> _Version | None:
