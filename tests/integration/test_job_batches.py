@@ -269,6 +269,15 @@ def test_a_generator_may_log_and_write_new_or_ignored_files(tmp_path, monkeypatc
         watch(*steps, files="sweep.log")
 
 
+def test_a_generator_works_in_a_deleted_directory(tmp_path, monkeypatch):
+    (tmp_path / "gone").mkdir()
+    monkeypatch.chdir(tmp_path / "gone")
+    (tmp_path / "gone").rmdir()
+    rate = tmp_path / "rate"
+    with pytest.raises(ValueError, match="rate has changed"):
+        watch(*(partial(rate.write_text, text) for text in "12"), files=[rate])
+
+
 def test_no_jobs_need_no_cluster(monkeypatch):
     monkeypatch.delattr(groups, "connect")
     groups.wait_all([])

@@ -23,6 +23,13 @@ Each member of a workspace has its own pyproject.toml, and docs/ often has a req
 """
 
 
+def find_current_directory() -> Path:
+    try:
+        return Path.cwd()
+    except FileNotFoundError:
+        return Path("/")  # A deleted directory is in no project.
+
+
 def find_project_root(start: Path) -> Path | None:
     """Return the nearest directory with a marker of the highest rank, unless it has opted out."""
     return run_once(("root", start), lambda: _find_root(start))

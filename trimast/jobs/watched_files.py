@@ -8,7 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from trimast.jobs.project import can_be_project, find_project_root
+from trimast.jobs.project import can_be_project, find_current_directory, find_project_root
 from trimast.jobs.project_files import walk_project
 from trimast.model.units import MIB
 
@@ -46,14 +46,15 @@ class WatchedFiles:
         for path, (position, version) in self._first_seen.items():
             if _describe(path) == version or (path not in self._named and _is_log(path, version)):
                 continue
+            name = os.path.relpath(path, find_current_directory())
             raise ValueError(
-                f"jobs[{position}]: {os.path.relpath(path)} has changed while the later jobs were"
+                f"jobs[{position}]: {name} has changed while the later jobs were"
                 " generated; give each job a file of its own, or call `submit` for each. If the"
                 " jobs do not read it, pass them as a list"
             )
 
     def _walk_new_directories(self, job: Mapping[str, Any], files: list[str]) -> Iterator[str]:
-        here = os.getcwd()
+        here = str(find_current_directory())
         for directory in (*files, *_list_paths(job.get("project")), here):
             if directory in self._directories:
                 continue
@@ -71,7 +72,8 @@ def _list_paths(field: object) -> list[str]:
     """Return the absolute paths that one or several words may name, also as in `--input=PATH`."""
     values = field if isinstance(field, list | tuple) else [field]
     words = [os.fsdecode(value) for value in values if isinstance(value, str | os.PathLike)]
-    return [os.path.abspath(word.rpartition("=")[2]) for word in words]
+    here = find_current_directory()
+    return [os.path.normpath(here / word.rpartition("=")[2]) for word in words]
 
 
 def _describe(path: str) -> _Version | None:

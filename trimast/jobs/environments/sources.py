@@ -20,7 +20,12 @@ from trimast.jobs.environments.declarations import (
 from trimast.jobs.environments.interpreters import Interpreter
 from trimast.jobs.environments.launchers import split_selection, strip_launcher
 from trimast.jobs.environments.programs import MainProgram, find_program_root, find_python_script
-from trimast.jobs.project import can_be_project, find_project_root, has_opted_out
+from trimast.jobs.project import (
+    can_be_project,
+    find_current_directory,
+    find_project_root,
+    has_opted_out,
+)
 from trimast.jobs.request import JobRequest
 from trimast.jobs.shared_steps import run_once
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
@@ -62,7 +67,7 @@ def choose_for_command(job: JobRequest) -> Sources:
     inherits = job.inherits_environment
     is_placed = bool(job.cwd) or job.has_image or job.has_environment
     has_default = not (inherits or is_placed)
-    here = _find_current_directory()
+    here = find_current_directory()
     root = _read_project(job)
     if root is None and has_default:
         root = find_project_root(here)
@@ -120,7 +125,7 @@ def takes_default_packages(job: JobRequest) -> bool:
 def _has_defaults(job: JobRequest) -> bool:
     if job.inherits_environment or job.cwd or job.has_image or job.has_environment:
         return False
-    return job.has_project or not has_opted_out(_find_current_directory())
+    return job.has_project or not has_opted_out(find_current_directory())
 
 
 def choose_from_fields(job: JobRequest) -> Sources:
@@ -150,7 +155,7 @@ def choose_for_engine(
     if job.inherits_environment and not is_asked:
         return Sources()
 
-    start = _find_current_directory() if main is None else main.directory
+    start = find_current_directory() if main is None else main.directory
     root = _read_project(job)
     if root is None:
         root = find_project_root(start) if main is None else find_program_root(main)
@@ -205,13 +210,6 @@ def _read_project(job: JobRequest) -> Path | None:
     if not os.path.isdir(path):
         raise BadDescription(f"project: must be a directory or `none`, not {job.project!r}")
     return Path(path)
-
-
-def _find_current_directory() -> Path:
-    try:
-        return Path.cwd()
-    except FileNotFoundError:
-        return Path("/")  # A deleted directory is in no project.
 
 
 def _find_script_project(script: Path, job: JobRequest) -> Path | None:
