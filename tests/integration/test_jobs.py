@@ -103,8 +103,9 @@ def test_a_notebook_submits_jobs_and_reads_their_output(shared_cluster: ClusterF
 def test_a_service_is_reached_at_its_port(small_cluster: ClusterFile) -> None:
     serve = f"exec {sys.executable} -m http.server --bind 127.0.0.1 $PORT"
     described = ("--service", "--ports", "1", "--health", "/stdout", "--name", "web", "--clean")
+    alone = ("--project", "none", "--requirements", "none")  # Do not build this checkout.
     submitted = invoke_on(
-        small_cluster, "submit", *described, "--count", "2", "--", "sh", "-c", serve
+        small_cluster, "submit", *described, *alone, "--count", "2", "--", "sh", "-c", serve
     )
     assert submitted.exit_code == 0, submitted.stderr
     service = Job("web", tuple(small_cluster.master_addresses))
