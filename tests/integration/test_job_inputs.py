@@ -108,3 +108,16 @@ def test_a_large_array_is_complete_after_restarts_and_a_failover(cluster: Joined
     cluster.restart_leader()
     cluster.run("start", "--dir", str(source))
     assert await_output(cluster, "total") == ["10000"]
+
+
+def test_a_job_explains_that_both_holders_of_its_input_are_down(cluster: JoinedCluster) -> None:
+    holders = cluster.machines[3:]
+    submit(cluster, "held", "--wait", "echo 42")
+    for holder in holders:
+        cluster.kill(holder, "agent")
+    cluster.set_up("join", cluster.token("agent"))
+    submit(cluster, "needy", "--input-from held", "cat inputs/held/0/stdout")
+    assert eventually(lambda: "does not respond" in show(cluster, "needy")["reason"], within_s=120)
+    for holder in holders:
+        cluster.revive(holder, "agent")
+    assert await_output(cluster, "needy") == ["42"]
