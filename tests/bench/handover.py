@@ -27,8 +27,6 @@ from tests.harness.conditions import eventually
 KILLS: Final = 10
 SETTLE_S: Final = 2.0
 POLL_S: Final = 0.02
-HANDOVER_RATIO_MAX: Final = 0.05
-FAILOVER_RATIO_MAX: Final = 1.1
 
 
 @dataclass(slots=True)
@@ -89,10 +87,10 @@ def measure(checkout: str, figures: Figures, *, stops_leader: bool) -> None:
         figures.failed_writes += len(writer.errors)
 
 
-def compare(what: str, ours_s: list[float], theirs_s: list[float], ratio_max: float) -> None:
+def compare(what: str, ours_s: list[float], theirs_s: list[float]) -> None:
     ours = Median(ours_s)
     theirs = Median(theirs_s)
-    ratio = f"ratio {ours / theirs:.3f}; the target is at most {ratio_max}"
+    ratio = f"ratio {ours / theirs:.3f}"
     print(f"{what}: {ours:.3f} s, and {theirs:.3f} s in the other build; {ratio}")
 
 
@@ -113,8 +111,8 @@ def main() -> None:
         print(f"SIGTERM to a voter: {sorted(round(time_s, 3) for time_s in ours.handovers_s)} s")
         print(f"failed writes: {ours.failed_writes}")
         return
-    compare("SIGTERM to a voter", ours.handovers_s, theirs.handovers_s, HANDOVER_RATIO_MAX)
-    compare("kill -9 of the leader", ours.failovers_s, theirs.failovers_s, FAILOVER_RATIO_MAX)
+    compare("SIGTERM to a voter", ours.handovers_s, theirs.handovers_s)
+    compare("kill -9 of the leader", ours.failovers_s, theirs.failovers_s)
     print(f"failed writes: {ours.failed_writes}, and {theirs.failed_writes} in the other build")
 
 
