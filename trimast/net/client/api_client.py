@@ -18,7 +18,12 @@ from urllib.parse import quote, urlencode
 
 from trimast.model.identity import IdentityKind
 from trimast.net.client.http_peer import HttpPeer
-from trimast.net.client.master_locator import MasterConnection, MasterLocator, check_release
+from trimast.net.client.master_locator import (
+    MasterConnection,
+    MasterLocator,
+    check_release,
+    explain_unknown_route,
+)
 from trimast.net.client.responses import MasterStatus, Membership
 from trimast.net.client.short_http import HttpResponse
 from trimast.net.client.time_budget import TimeBudget
@@ -414,7 +419,7 @@ class ApiClient:
                 self._locator.learn(response.headers, self._timeout_s)
                 self._keep(link)
                 return response
-            error = error_from_response(response.status, response.body)
+            error = explain_unknown_route(link, error_from_response(response.status, response.body))
             is_lost_by_proxy = write is not None and response.status in (502, 504)
             if error.code is ErrorCode.OUTCOME_UNKNOWN or is_lost_by_proxy:
                 self._avoid(link)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from errno import EHOSTUNREACH, ENETUNREACH
+from http import HTTPStatus
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from threading import Thread
@@ -32,6 +33,7 @@ from trimast.auth.identity_directory import (
 from trimast.auth.known_clusters import list_master_addresses, load_identity, save_masters
 from trimast.model.identity import IdentityKind
 from trimast.model.releases import OLDEST_PEER_RELEASE, PEER_TOO_OLD
+from trimast.model.version import VERSION
 from trimast.net.client.coroutine_thread import run_in_thread
 from trimast.net.client.grpc_addresses import fetch_http_addresses, translate_stored
 from trimast.net.client.http_peer import HttpPeer
@@ -47,7 +49,7 @@ from trimast.net.client.leader_search import (
 from trimast.net.client.responses import MasterStatus
 from trimast.net.client.short_http import HttpResponse, ShortConnection
 from trimast.net.client.time_budget import time_left_s
-from trimast.net.errors import MasterOutdated, NoLeader, error_from_response
+from trimast.net.errors import ClusterError, MasterOutdated, NoLeader, NotFound, error_from_response
 
 HEALTH_PATH: Final = "/health"
 MASTER_STATUS_PATH: Final = "/v1/status/master"
@@ -86,6 +88,16 @@ def check_release(link: MasterConnection) -> None:
     if major.isdecimal() and minor.isdecimal() and (int(major), int(minor)) < OLDEST_PEER_RELEASE:
         link.connection.close()
         raise MasterOutdated(f"the master {link.health['id']} {PEER_TOO_OLD}")
+
+
+def explain_unknown_route(link: MasterConnection, error: ClusterError) -> ClusterError:
+    """Return the error, or a clearer one if a master of another release does not know the path."""
+    if str(error) != HTTPStatus.NOT_FOUND.phrase or link.version in ("", VERSION):
+        return error
+    return NotFound(
+        f"the master {link.health['id']} runs release {link.version}, which does not know this "
+        f"request of release {VERSION}; finish the upgrade, or use a client of that release"
+    )
 
 
 class MasterLocator:

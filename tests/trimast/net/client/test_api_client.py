@@ -77,6 +77,19 @@ def test_a_master_of_release_1_2_gets_no_request(api: ApiClient, leader: FakeMas
 
 
 @told
+def test_a_master_of_another_release_is_named_if_it_lacks_a_route(
+    api: ApiClient, leader: FakeMaster
+) -> None:
+    leader.api.responses["GET /v1/news"] = json_error(404, "Not Found")
+    leader.api.responses["GET /v1/things"] = json_error(404, "there is no such thing")
+    with patch.object(master_locator, "VERSION", "9.0.0"):
+        with pytest.raises(NotFound, match=r"m1 runs release .* 9\.0\.0; finish the upgrade"):
+            api.get("/v1/news")
+        with pytest.raises(NotFound, match=r"^there is no such thing$"):
+            api.get("/v1/things")
+
+
+@told
 def test_a_write_keeps_its_id_and_is_finally_withdrawn(api: ApiClient, leader: FakeMaster) -> None:
     leader.api.responses["POST /v1/things"] = json_error(409, "", ErrorCode.REQUEST_WITHDRAWN)
     leader.api.responses_to_lose = 2
