@@ -42,7 +42,7 @@ COMMON_OPTIONS: Final = {
     "--file": "Upload a file or a directory.",
     "--requirements": "Install Python packages.",
     "--image": "Run in a container image.",
-    "--after": "Start after another job has succeeded.",
+    "--after": "Start once a job has succeeded, or a service is healthy.",
     "--service": "Restart instances whenever they exit.",
     "--ports": "Number of ports to allocate. The first is $PORT.",
     "--cron": "Run periodically, such as '30 2 * * *'.",
