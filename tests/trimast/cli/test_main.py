@@ -34,6 +34,12 @@ def test_help_imports_little() -> None:
     assert not check_import_budget("--help", RUN_COMMAND, "--help") & HEAVY
 
 
+def test_commands_for_a_task_import_no_event_loop() -> None:
+    program = "import sys, trimast.cli.task.commands; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert not {"aiohttp", "asyncio", "structlog"}.intersection(loaded)
+
+
 HEAVY = {
     *("aiohttp", "asyncio", "cronsim", "cryptography", "ctypes", "google.protobuf"),
     *("grpc", "logging", "msgspec", "rich", "structlog", "trimast.model.jobs.info"),

@@ -11,7 +11,6 @@ from trimast.cli.completion import complete_task
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.task.exec import attach, execute
 from trimast.cli.task.files import files
 from trimast.cli.task.lookup import (
     NotStarted,
@@ -39,7 +38,13 @@ GRACE_MAX_S: Final = 30 * 24 * 60 * 60
 
 @click.group(
     cls=LazyGroup,
-    commands_by_title={"Commands": {"list": ("task.listing:tasks", "List tasks.")}},
+    commands_by_title={
+        "Commands": {
+            "list": ("task.listing:tasks", "List tasks."),
+            "attach": ("task.exec:attach", "Connect to the terminal of a running task."),
+            "exec": ("task.exec:execute", "Run a command in a running task."),
+        }
+    },
     hints={
         "stop": "trimast task kill",
         "status": "trimast tasks",
@@ -52,8 +57,6 @@ def task() -> None:
 
 
 task.add_command(files)
-task.add_command(execute)
-task.add_command(attach)
 
 
 @task.command("logs")

@@ -33,7 +33,6 @@ from trimast.auth.identity_directory import (
 from trimast.auth.known_clusters import list_master_addresses, load_identity, save_masters
 from trimast.model.identity import IdentityKind
 from trimast.model.releases import OLDEST_PEER_RELEASE, PEER_TOO_OLD
-from trimast.model.version import VERSION
 from trimast.net.client.coroutine_thread import run_in_thread
 from trimast.net.client.grpc_addresses import fetch_http_addresses, translate_stored
 from trimast.net.client.http_peer import HttpPeer
@@ -92,6 +91,8 @@ def check_release(link: MasterConnection) -> None:
 
 def explain_unknown_route(link: MasterConnection, error: ClusterError) -> ClusterError:
     """Return the error, or a clearer one if a master of another release does not know the path."""
+    from trimast.model.version import VERSION
+
     if str(error) != HTTPStatus.NOT_FOUND.phrase or link.version in ("", VERSION):
         return error
     return NotFound(

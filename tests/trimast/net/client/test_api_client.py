@@ -82,7 +82,7 @@ def test_a_master_of_another_release_is_named_if_it_lacks_a_route(
 ) -> None:
     leader.api.responses["GET /v1/news"] = json_error(404, "Not Found")
     leader.api.responses["GET /v1/things"] = json_error(404, "there is no such thing")
-    with patch.object(master_locator, "VERSION", "9.0.0"):
+    with patch("trimast.model.version.VERSION", "9.0.0"):
         with pytest.raises(NotFound, match=r"m1 runs release .* 9\.0\.0; finish the upgrade"):
             api.get("/v1/news")
         with pytest.raises(NotFound, match=r"^there is no such thing$"):
