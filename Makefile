@@ -16,7 +16,7 @@ FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
 SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types tidy rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs references dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types tidy rest-tools rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs references dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, kill the leader and an agent, and fetch the results"
@@ -178,7 +178,7 @@ mutants: setup
 
 # tests/tiers.py assigns each test to a tier.
 CI_TIERS := --tier=short --tier=rest
-PYTEST_OPTIONS := -q -n 3 --no-loadscope-reorder
+PYTEST_OPTIONS := -q -n 4 --no-loadscope-reorder
 
 # Installs nothing outside the clone, and needs no root. If each worker imported all test files, that would be a fifth of
 # this run. With five shards, the cores stay busy although their sizes differ. No new worker can take over a shard.
@@ -195,11 +195,13 @@ test-all: test
 
 check: lint types tidy test
 
-# Types and tests run beside each other: many tests wait for processes, and leave a core to others.
-test-rest: lint test-tools .venv/pymesos/ready .venv/lowest/ready
+# The check of types uses the core that the installations leave idle.
+test-rest: lint
+	@$(MAKE) --no-print-directory --jobs=2 types rest-tier
+
+rest-tools: test-tools .venv/pymesos/ready .venv/lowest/ready
 	@$(call install_tools,npm,npm)
 	@if command -v npm >/dev/null; then $(MAKE) --no-print-directory web-lint .venv/openid/ready; fi
-	@$(MAKE) --no-print-directory --jobs=2 types rest-tier
 
 lint: setup
 	$(BIN)/ruff format --check .
@@ -213,7 +215,8 @@ tidy: setup
 	$(BIN)/pytest -q tests/test_tidy.py
 
 # The main run comes last, so that the output ends with its summary.
-rest-tier: test-unprivileged
+rest-tier: rest-tools
+	@$(MAKE) --no-print-directory test-unprivileged
 	$(BIN)/pytest $(PYTEST_OPTIONS) --tier=rest
 
 # As root, run the tests that depend on privileges as an ordinary user, too.

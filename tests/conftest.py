@@ -50,8 +50,8 @@ _OF_PROCESSES = (
     "tests/test_main_uses.py",
 )
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
-_SECOND_HALF = re.compile("tests/integration/test_[m-z]")
-"""That directory takes twice as long as all else, so the first idle worker takes half of it."""
+_LATER_THIRDS = ("tests/integration/test_[j-q]", "tests/integration/test_[r-z]")
+"""That directory takes three times as long as all else, so it is divided among three workers."""
 _NEEDS_PRIVILEGES = re.compile(r"Skipped: (only root|needs root|needs cgroups)")
 _LONG_TIMEOUT_S = 600
 _SHARD_PER_WORKER = "worker"
@@ -68,10 +68,8 @@ class _ByFile(LoadScopeScheduling):  # type: ignore[misc]
     """
 
     def _split_scope(self, nodeid: str) -> str:
-        if _SECOND_HALF.match(nodeid):
-            return _SECOND_HALF.pattern
-        directories = (directory for directory in _OF_PROCESSES if nodeid.startswith(directory))
-        return next(directories, nodeid.split("::")[0])
+        scopes = (scope for scope in (*_LATER_THIRDS, *_OF_PROCESSES) if re.match(scope, nodeid))
+        return next(scopes, nodeid.split("::")[0])
 
 
 class _ByShard(EachScheduling):  # type: ignore[misc]
@@ -249,4 +247,3 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     first = (*_OF_PROCESSES, "tests/simulation/")
     items.sort(key=lambda item: not item.nodeid.startswith(first))
     items.sort(key=lambda item: not item.nodeid.startswith(_OF_PROCESSES))
-    items.sort(key=lambda item: _SECOND_HALF.match(item.nodeid) is not None)

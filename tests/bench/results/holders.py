@@ -81,7 +81,7 @@ def pile_up(sizes: list[int]) -> None:
                 joined.kill(measured, "agent")
                 began_s = time.perf_counter()
                 joined.revive(measured, "agent")
-                assert eventually(can_read)
+                assert eventually(can_read, every_s=0.05)
                 starts_s.append(time.perf_counter() - began_s)
             joined.revive(other, "agent")
             time.sleep(SETTLING_S)
