@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from errno import EHOSTUNREACH, ENETUNREACH
-from http import HTTPStatus
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from threading import Thread
@@ -93,7 +92,7 @@ def explain_unknown_route(link: MasterConnection, error: ClusterError) -> Cluste
     """Return the error, or a clearer one if a master of another release does not know the path."""
     from trimast.model.version import VERSION
 
-    if str(error) != HTTPStatus.NOT_FOUND.phrase or link.version in ("", VERSION):
+    if str(error) != "Not Found" or link.version in ("", VERSION):
         return error
     return NotFound(
         f"the master {link.health['id']} runs release {link.version}, which does not know this "
