@@ -217,7 +217,8 @@ def test_failing_work_is_reported(site: Site) -> None:
     site.alerts.wait_for("TrimastServiceCrashLoops", name="api")
     assert "no database" in site.take_first_look("TrimastServiceCrashLoops", NAME="api")
     site.alerts.wait_for("TrimastCronJobFails", name="report")
-    _, advice = site.wait_for_problems("service api", "cron job report")
+    # A service that has never served is only a note.
+    [advice] = site.wait_for_problems("cron job report")
     logs = command_in(advice, "logs")
     assert "no database" in site.laptop.run(f"{logs} 2>&1").out
     run = logs.split()[-1]
