@@ -62,6 +62,7 @@ def draw_jobs(random: Random, load: float, limited: float) -> Iterator[Job]:
                 "cpus": random.choice(kind.cpus),
                 "count": random.choice(kind.counts),
                 "gang": kind.name == "wide",
+                "labels": {"trimast.only_logs": "true"},  # These agents copy no results.
             }
             limit_s = math.ceil(run_ms * random.uniform(1.2, 3) / 1000)
             if random.random() < limited:
