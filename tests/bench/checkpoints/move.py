@@ -87,6 +87,7 @@ def time_move(cluster: BuildCluster, name: str) -> float:
 def compare(cluster: BuildCluster, mib: int, rounds: int) -> None:
     with (cluster.scratch / "weights").open("wb") as file:
         file.writelines([os.urandom(MIB)] * mib)
+    (cluster.scratch / ".trimast-answers").write_text("omit weights\n")
     moves_s: list[float] = []
     copies_s: list[float] = []
     for number in range(rounds):
