@@ -60,6 +60,7 @@ REST_PATHS: Final = (
     "tests/master/leader/jobs/test_availability.py",
     "tests/master/leader/jobs/test_cron.py",
     "tests/master/leader/jobs/test_invariants.py",
+    "tests/master/leader/scheduler/test_turns.py",
     "tests/master/leader/test_loop_latency.py",
     "tests/master/leader/test_restore_hold.py",
     "tests/master/leader/test_wrong_clocks.py",
