@@ -27,6 +27,7 @@ from tests.harness.conditions import eventually
 KILLS: Final = 10
 SETTLE_S: Final = 2.0
 POLL_S: Final = 0.02
+FAILOVER_RATIO_MAX: Final = 1.1
 
 
 @dataclass(slots=True)
@@ -113,6 +114,7 @@ def main() -> None:
         return
     compare("SIGTERM to a voter", ours.handovers_s, theirs.handovers_s)
     compare("kill -9 of the leader", ours.failovers_s, theirs.failovers_s)
+    print(f"the target for kill -9 is a ratio of at most {FAILOVER_RATIO_MAX}")
     print(f"failed writes: {ours.failed_writes}, and {theirs.failed_writes} in the other build")
 
 
