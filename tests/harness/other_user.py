@@ -4,6 +4,7 @@ import os
 import pwd
 import subprocess
 import sys
+from pathlib import Path
 from typing import Final
 
 import pytest
@@ -19,6 +20,7 @@ def as_user(uid: int) -> list[str]:
 
 
 NOBODY: Final = 65_534
+LOGIN_UID: Final = 23_456
 _CAPABILITIES: Final = "-all,+dac_read_search"
 """Needed to read a Python that is installed below root's home."""
 AS_NOBODY: Final = (
@@ -40,6 +42,19 @@ def own_name() -> str:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
         return str(os.geteuid())
+
+
+def with_account(directory: Path, login: str, home: Path = Path("/")) -> tuple[str, ...]:
+    """Return the prefix that runs a command in a mount namespace whose /etc has a further login.
+
+    `useradd` would replace the machine's /etc/passwd. That detaches every mount on this file,
+    so the tasks of other tests would lose their names.
+    """
+    copy = directory / "etc"
+    subprocess.run(["cp", "--archive", "/etc", copy], check=True)
+    with (copy / "passwd").open("a") as passwd:
+        print(f"{login}:*:{LOGIN_UID}:{LOGIN_UID}::{home}:/bin/sh", file=passwd)
+    return ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc && exec "$@"', str(copy))
 
 
 def skip_unless_root() -> None:

@@ -1,7 +1,6 @@
 """Mappings decide the Unix user and the home of tasks, also on an agent with `task_users`."""
 
 import os
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -10,10 +9,11 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.other_user import LOGIN_UID, with_account
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can run tasks as others")
 
-LOGIN = f"trimast-{os.getpid()}"
+LOGIN = "trimast-mapped-test"
 
 
 @pytest.fixture
@@ -22,16 +22,17 @@ def home() -> Iterator[Path]:
     with TemporaryDirectory(dir="/var/lib") as name:
         Path(name).chmod(0o755)
         directory = Path(name, "home")
-        subprocess.run(["useradd", "--no-log-init", "-md", str(directory), LOGIN], check=True)
-        directory.chmod(0o700)
+        directory.mkdir(0o700)
+        os.chown(directory, LOGIN_UID, LOGIN_UID)
         yield directory
-        subprocess.run(["userdel", "--force", LOGIN], check=True)
 
 
 def test_only_its_user_gets_an_account_and_its_home(home: Path) -> None:
     with closing(JoinedCluster(home.parent)) as cluster:
         cluster.agent_settings["task_users"] = [LOGIN]
-        cluster.set_up("join", TOKEN.findall(cluster.set_up("init"))[-1])
+        token = TOKEN.findall(cluster.set_up("init"))[-1]
+        cluster.through = with_account(home.parent, LOGIN, home)
+        cluster.set_up("join", token)
         for user in ("ada", "eva"):
             cluster.log_in(user, "developer")
         cluster.run("account", "ada", LOGIN)

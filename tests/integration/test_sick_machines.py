@@ -11,6 +11,7 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
+from tests.harness.other_user import with_account
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
 
@@ -25,12 +26,10 @@ def cluster() -> Iterator[JoinedCluster]:
         directory.chmod(0o755)
         (directory / "home").mkdir()
         (directory / "export/data").mkdir(parents=True)
-        entry = f"{LOGIN}:*:23456:23456::/:/bin/sh\n"
-        (directory / "passwd").write_text(Path("/etc/passwd").read_text() + entry)
-        mounts = f"mount -B {name}/passwd /etc/passwd && mount -B {name}/export {name}/home"
+        mount = f'mount --bind {name}/export {name}/home && exec "$@"'
         with closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster:
             _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
-            cluster.through = ("unshare", "--mount", "sh", "-c", f'{mounts} && exec "$@"', "sh")
+            cluster.through = (*with_account(directory, LOGIN), "sh", "-c", mount, "sh")
             for _ in range(2):
                 cluster.set_up("join", for_agents)
             cluster.through = ()
