@@ -19,6 +19,7 @@ MODULES_MAX: Final = {
     "jobs": 92,
     "run": 168,
     "submit": 168,
+    "task": 191,
     "agent": 580,
     "master": 915,
 }

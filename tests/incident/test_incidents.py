@@ -217,8 +217,10 @@ def test_failing_work_is_reported(site: Site) -> None:
     site.alerts.wait_for("TrimastServiceCrashLoops", name="api")
     assert "no database" in site.take_first_look("TrimastServiceCrashLoops", NAME="api")
     site.alerts.wait_for("TrimastCronJobFails", name="report")
-    # A service that has never served is only a note.
     [advice] = site.wait_for_problems("cron job report")
+    assert (
+        "Note: service api: it has not served yet" in site.laptop.run("trimast status", code=1).out
+    )
     logs = command_in(advice, "logs")
     assert "no database" in site.laptop.run(f"{logs} 2>&1").out
     run = logs.split()[-1]

@@ -35,9 +35,8 @@ def test_help_imports_little() -> None:
 
 
 def test_commands_for_a_task_import_no_event_loop() -> None:
-    program = "import sys, trimast.cli.task.commands; print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert not {"aiohttp", "asyncio", "structlog"}.intersection(loaded)
+    loaded = check_import_budget("task", "import trimast.cli.task.commands")
+    assert not loaded & {"aiohttp", "asyncio", "structlog"}
 
 
 HEAVY = {

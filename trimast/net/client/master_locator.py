@@ -96,7 +96,7 @@ def explain_unknown_route(link: MasterConnection, error: ClusterError) -> Cluste
         return error
     return NotFound(
         f"the master {link.health['id']} runs release {link.version}, which does not know this "
-        f"request of release {VERSION}; finish the upgrade, or use a client of that release"
+        f"request of release {VERSION}; finish the upgrade, or use a client of {link.version}"
     )
 
 
