@@ -62,7 +62,6 @@ def draw_jobs(random: Random, load: float, limited: float) -> Iterator[Job]:
                 "cpus": random.choice(kind.cpus),
                 "count": random.choice(kind.counts),
                 "gang": kind.name == "wide",
-                "labels": {"trimast.only_logs": "true"},  # These agents copy no results.
             }
             limit_s = math.ceil(run_ms * random.uniform(1.2, 3) / 1000)
             if random.random() < limited:
@@ -83,9 +82,6 @@ class Replay:
         for number in range(AGENTS):
             self._cluster.connect(f"a{number}", harness.an_agent(cpus=CPUS_PER_AGENT))
         self._cluster.wait(2_000)
-        for timer in list(self._state.due_ms):
-            if timer.name not in TIMERS:
-                del self._state.due_ms[timer]
         self._jobs = {f"job{number}": job for number, job in enumerate(jobs)}
         self._events = sorted(
             (job.submitted_ms, "submit", name) for name, job in self._jobs.items()
@@ -107,6 +103,9 @@ class Replay:
             while self._events and self._events[0][0] <= cluster.now_ms:
                 _, event, name = heappop(self._events)
                 self._handle(event, name)
+            for timer in list(self._state.due_ms):  # An event may have set one again.
+                if timer.name not in TIMERS:
+                    del self._state.due_ms[timer]
             cluster.wait(1_000)
             while cluster.started:
                 self._launch(cluster.started.pop().task)
