@@ -22,6 +22,7 @@ class Pods:
     old_version = PREVIOUS_RELEASE
     test_host = "10.200.0.1"
     drains_agents = True
+    agents_can_mount = False
 
     def __init__(self, release: Release) -> None:
         self._release = release

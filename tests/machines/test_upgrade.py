@@ -29,6 +29,7 @@ class Machines:
     """
 
     drains_agents = False
+    agents_can_mount = True
 
     def __init__(self, bed: Bed, package: Path, old_version: str) -> None:
         self.old_version = old_version

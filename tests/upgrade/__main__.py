@@ -41,6 +41,7 @@ from tests.upgrade.builds import (
     this_build,
 )
 from tests.upgrade.logs import ClusterLogs
+from tests.upgrade.new_features import check_job_options, check_nodes
 from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import bring_down, cluster_in, free_ports
@@ -227,20 +228,6 @@ class Update:
         job = ("--name", name, f"--project={project}", *options, "--", "sha256sum", "-c", "sums")
         build.trimast("submit", *job, masters=self.cluster.master_addresses)
 
-    def checks_new_features(self) -> None:
-        for word in ("first", "second"):
-            self.runs("submit", "--name", "again", "--replace", "--wait", "--", "echo", word)
-        assert self.runs("logs", "again") == "second\n"
-        self.runs("submit", "--name", "yearly", "--cron", "0 0 1 1 *", "--", "true")
-        self.runs("job", "wait", self.runs("job", "trigger", "yearly").strip())
-        self.runs("submit", "--name", "all", "--service", "--every-agent", "--", "sleep", "600")
-        assert eventually(lambda: self.jobs()["all"]["running"] == len(AGENTS))
-        self.runs("cancel", "all")
-        script = "srun sh -c 'echo $SLURM_PROCID >part$SLURM_PROCID'; cat part*"
-        nodes = ("--nodes", "2", "--clean")
-        assert self.runs("run", *nodes, "--", "sh", "-c", script).split() == ["0", "1"]
-        say("the new features work")
-
     def checks_forwarding(self, follower_id: str) -> None:
         """Check that this follower returns the leader's response, and not a redirect."""
         [follower] = (master for master in self.cluster.masters if master.id == follower_id)
@@ -327,7 +314,9 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     update.checks_jobs()
     update.checks_schedule()
     restart(update, new)
-    update.checks_new_features()
+    check_job_options(update.runs, len(AGENTS))
+    check_nodes(update.runs)
+    say("the new features work")
     update.runs("job", "cancel", "web")
     assert eventually(lambda: not update.serving())
 

@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, Protocol
-from urllib.request import ProxyHandler, build_opener
 
 from deploy.release import ROOT
 from tests.harness.clients.python_projects import publish
@@ -18,9 +17,10 @@ from tests.harness.conditions import eventually
 from tests.harness.machines.cache import released_source
 from tests.harness.machines.cluster import ADMIN, DEVELOPER
 from tests.incident.documents import section
+from tests.upgrade.new_features import DeployedFeatures
 from tests.upgrade.witness import Witness, serve_witness
 from tests.upgrade.workload import AGENTS, PRINT_SECRET, SECRETS, SMALL, Workload, check_output
-from tests.upgrade.workstation import PROXY_URL, Workstation
+from tests.upgrade.workstation import Workstation
 from trimast.jobs.environments.inputs import OWN_PYTHON
 from trimast.master.recovery.backup import open_backup
 from trimast.model.releases import COMMAND_VERSION
@@ -42,11 +42,13 @@ class Deployment(Protocol):
         old_version: The release that is installed first.
         test_host: The address at which tasks reach the test process.
         drains_agents: Whether tasks cannot survive the upgrade of their agent.
+        agents_can_mount: Whether jobs can have several nodes.
     """
 
     old_version: str
     test_host: str
     drains_agents: bool
+    agents_can_mount: bool
 
     def install_old_release(self, workstation: Workstation) -> str:
         """Start `MASTERS` and `AGENTS`, and return the output with the recovery key."""
@@ -80,6 +82,7 @@ class _Scenario:
         self._deployment = deployment
         self._workstation = workstation
         self._workload = Workload(workstation, witness)
+        self._features = DeployedFeatures(workstation, witness)
         self._backup = workstation.directory / "old.backup"
         self._key_file = workstation.directory / "recovery.key"
 
@@ -92,6 +95,7 @@ class _Scenario:
         self._log_in(_RETIRED, "viewer")
         for name in RETENTION_SETTINGS:
             self._workstation.run(ADMIN, f"trimast config set {name} {YEAR_MS}")
+        self._features.leave_results()
         with self._workload.running():
             self._back_up(self._backup)
             self._check("the old release runs", upgraded=0)
@@ -106,6 +110,8 @@ class _Scenario:
             self._revoke_master_tokens()
             self._workstation.run(ADMIN, "trimast status")
         self._report("the work has finished")
+        self._features.check(agents_can_mount=self._deployment.agents_can_mount)
+        self._report("the new features work")
         self._check_retention()
         self._restore(key)
         self._check_users()
@@ -165,9 +171,8 @@ class _Scenario:
     def _check_retention(self) -> None:
         """Check that the settings have survived the rollback of the first master."""
         self._transfer_leadership("m1")
-        opener = build_opener(ProxyHandler({}))
-        with self._workstation.proxy(ADMIN), opener.open(f"{PROXY_URL}/flags", timeout=60) as body:
-            flags = json.load(body)["flags"]
+        with self._workstation.proxy(ADMIN):
+            flags = self._workstation.get("/flags")["flags"]
         assert {flags[name] for name in RETENTION_SETTINGS} == {YEAR_MS}, flags
 
     def _configure_prometheus(self) -> None:

@@ -1,12 +1,14 @@
 """The machine of the users, whose command line is upgraded after the cluster."""
 
+import json
 import os
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+from urllib.request import ProxyHandler, build_opener
 
 from tests.harness.conditions import eventually
 from tests.harness.machines.host import run
@@ -50,6 +52,11 @@ class Workstation:
                 yield
             finally:
                 process.terminate()
+
+    def get(self, path: str) -> Any:
+        """Return a document of the API. `proxy` must be running."""
+        with build_opener(ProxyHandler({})).open(f"{PROXY_URL}{path}", timeout=60) as body:
+            return json.load(body)
 
     def _command(self, user: str, script: str) -> list[str]:
         home = self.directory / user
