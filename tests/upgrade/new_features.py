@@ -68,10 +68,11 @@ class DeployedFeatures:
         if agents_can_mount:
             check_nodes(self._developer)
         else:
-            refusal = self._workstation.run(
-                DEVELOPER, f"! trimast run --nodes 2 {SMALL} -- true 2>&1"
+            self._developer(
+                "submit", "--name", "wide", "--nodes", "2", *SMALL.split(), "--", "true"
             )
-            assert "need an agent that can mount" in refusal, refusal
+            assert "the right to mount" in self._developer("explain", "job", "wide")
+            self._developer("cancel", "wide")
         self._check_checkpoint()
         self._check_notification()
         self._check_second_holder()

@@ -337,7 +337,10 @@ _TEXTS = {
     ),
     UnschedulableReason.NO_NODE: (
         _ARE,
-        "unable to be one of several `nodes`, which needs root, --allow-exec and an upgraded agent",
+        (
+            "unable to be one of several `nodes`, which needs root, --allow-exec, the right to "
+            "mount file systems, and an upgraded agent"
+        ),
     ),
     UnschedulableReason.NO_DATA: (
         ("lacks", "lack"),
