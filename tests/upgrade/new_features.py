@@ -108,7 +108,7 @@ class DeployedFeatures:
             self._admin("config", "set", "chat_webhooks", "webhooks")
             options = ("--name", "told", "--notify", "chat:ops", *SMALL.split())
             self._developer("run", *options, "--", "true")
-            assert eventually(lambda: texts)
+            assert eventually(lambda: bool(texts))
         assert "told` has succeeded" in texts[0], texts
 
     def _check_second_holder(self) -> None:
@@ -135,7 +135,7 @@ class DeployedFeatures:
 
     def _wait_for_status(self, condition: Callable[[Any], object]) -> None:
         assert eventually(
-            lambda: condition(self._read_status()),
+            lambda: bool(condition(self._read_status())),
             PATIENCE_S,
             every_s=1,
             retry_on=(KeyError, ValueError),
