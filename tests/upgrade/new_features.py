@@ -120,7 +120,7 @@ class DeployedFeatures:
             assert eventually(has_other_holder, PATIENCE_S)
 
     def _check_backups(self) -> None:
-        assert self._read_status()["backup"]["lacks_authentication"]
+        assert self._workstation.status()["backup"]["lacks_authentication"]
         assert RECOVERY_KEY.findall(self._admin("backup", "--new-key"))
         self._wait_for_status(lambda status: not status["backup"]["lacks_authentication"])
         self._wait_for_status(lambda status: len(status["backup"]["holders"]) == AGENTS)
@@ -135,14 +135,11 @@ class DeployedFeatures:
 
     def _wait_for_status(self, condition: Callable[[Any], object]) -> None:
         assert eventually(
-            lambda: bool(condition(self._read_status())),
+            lambda: bool(condition(self._workstation.status())),
             PATIENCE_S,
             every_s=1,
             retry_on=(KeyError, ValueError),
-        ), self._read_status()
-
-    def _read_status(self) -> Any:
-        return json.loads(self._workstation.run(ADMIN, "trimast status --json || true"))
+        ), self._workstation.status()
 
     def _run(self, user: str, *arguments: str) -> str:
         return self._workstation.run(user, shlex.join(("trimast", *arguments)))

@@ -8,7 +8,7 @@ import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from deploy.release import ROOT
 from tests.harness.clients.python_projects import publish
@@ -140,7 +140,7 @@ class _Scenario:
         for master_id in ("m2", "m1"):
             self._transfer_leadership(master_id)
             self._check(f"{master_id} leads", upgraded=1)
-            assert self._status()["leader"] == master_id
+            assert self._workstation.status()["leader"] == master_id
             self._deployment.kill_master(master_id)
             self._check(f"the leader {master_id} was killed", upgraded=1)
         self._deployment.roll_back_first_master()
@@ -195,12 +195,12 @@ class _Scenario:
         self._check_users()
 
     def _revoke_master_tokens(self) -> None:
-        for problem in self._status()["problems"]:
+        for problem in self._workstation.status()["problems"]:
             for command in re.findall(r"trimast token revoke --id \S+", problem["remedy"]):
                 self._workstation.run(ADMIN, command)
 
     def _transfer_leadership(self, master_id: str) -> None:
-        if self._status()["leader"] != master_id:
+        if self._workstation.status()["leader"] != master_id:
             self._workstation.run(ADMIN, f"trimast transfer-leader --to {master_id}")
 
     def _check(self, step: str, *, upgraded: int) -> None:
@@ -261,7 +261,7 @@ class _Scenario:
         """Wait until all masters and agents work, and that many of them run this release."""
 
         def is_complete() -> bool:
-            status = self._status()
+            status = self._workstation.status()
             versions: dict[str, int] = status["versions"]
             new = sum(count for build, count in versions.items() if build.startswith(VERSION))
             are_all_present = sum(versions.values()) == len(MASTERS) + AGENTS
@@ -269,10 +269,6 @@ class _Scenario:
 
         is_reached = eventually(is_complete, 120, every_s=1, retry_on=(KeyError, ValueError))
         assert is_reached, self._workstation.run(ADMIN, "trimast status 2>&1 || true")
-
-    def _status(self) -> Any:
-        # Mixed versions count as a problem, so the exit code is 1.
-        return json.loads(self._workstation.run(ADMIN, "trimast status --json || true"))
 
     def _report(self, step: str) -> None:
         print(f"{time.strftime('%X')} {step}: {self._workload.summary()}", flush=True)

@@ -11,6 +11,7 @@ from typing import Any, Final
 from urllib.request import ProxyHandler, build_opener
 
 from tests.harness.conditions import eventually
+from tests.harness.machines.cluster import ADMIN
 from tests.harness.machines.host import run
 from tests.harness.machines.machine import COMMAND_TIMEOUT_S
 
@@ -40,6 +41,10 @@ class Workstation:
         """Return the standard output of a bash script, which must succeed."""
         limit = ("timeout", "--verbose", str(COMMAND_TIMEOUT_S))
         return run(*limit, *self._command(user, script), cwd=self.directory)
+
+    def status(self) -> Any:
+        # Mixed versions count as a problem, so the exit code is 1.
+        return json.loads(self.run(ADMIN, "trimast status --json || true"))
 
     @contextmanager
     def proxy(self, user: str) -> Iterator[None]:
