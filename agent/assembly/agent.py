@@ -244,6 +244,7 @@ class RunningAgent:
             copier=self._execution.copier,
             disk_limits=disk_limits,
             volumes=self._execution.volumes,
+            routes=self._execution.containerizer.routes,
             access=self._access,
             on_admitted=lambda distrusted: self._write_ready_file(distrusted, is_registered=True),
             on_end=lambda code: self._storage.checkpoints.call_after_handoff(
@@ -282,6 +283,7 @@ class RunningAgent:
         )
         self._execution.containerizer.local_address = self._state.endpoint
         self._state.address = machine.address(self._config.http_host, self._config.hostname)
+        self._execution.containerizer.routes.address = self._state.address
         for effect in self._first_effects:
             self._performer.perform(effect)
         self._execution.containerizer.end_unknown()

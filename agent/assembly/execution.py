@@ -1,6 +1,7 @@
 """Assembles the components that run tasks, limit their files, and upload their results."""
 
 from collections.abc import Callable
+from functools import partial
 
 from trimast.agent.assembly.context import Context
 from trimast.agent.assembly.storage import Storage
@@ -26,6 +27,8 @@ from trimast.agent.runtime.prober import Prober
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server.metrics import LauncherMetrics, UsageMetrics
+from trimast.model.agent_link import FollowServices
+from trimast.model.jobs.uses import ServiceUse
 
 
 class Execution:
@@ -66,6 +69,7 @@ class Execution:
             room=self.inputs,
             checkpoints=storage.checkpoints.downloader,
             await_gang=context.link.await_gang,
+            follow=partial(_follow_services, context),
         )
         self.containerizer.link.watch_disk(find_floor(work_dir.path, storage.reserve))
         self._assemble_disk(context, storage)
@@ -133,3 +137,9 @@ class Execution:
             identity=context.access.identity,
             send=context.link.send,
         )
+
+
+def _follow_services(context: Context, uses: tuple[ServiceUse, ...]) -> None:
+    link = context.state.link
+    if link is not None and context.state.is_registered:
+        context.link.send(FollowServices(link.link_id, uses))

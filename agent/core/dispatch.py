@@ -411,6 +411,8 @@ def _execute(
     match event.order:
         case Ping() as order:
             return on_ping(state, link, order)
+        case agent_link.RouteService() as order:
+            return [order]
         case agent_link.VerifyResults() as order:
             return [fx.CheckResults(link.link_id, order)]
         case agent_link.WriteManifest() as order:

@@ -20,6 +20,7 @@ from trimast.model.agent_link import (
     CopyCheckpoint,
     CopyResults,
     LinkId,
+    RouteService,
     TaskSecret,
     VerifyResults,
     WriteManifest,
@@ -329,5 +330,6 @@ AgentEffect = (
     | LogExecutorEvent
     | RunProbe
     | ReconcileVolumes
+    | RouteService
     | SaveAccessRules
 )

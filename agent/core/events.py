@@ -68,6 +68,7 @@ Order = (
     | agent_link.CopyCheckpoint
     | agent_link.CopyResults
     | agent_link.KeepVolumes
+    | agent_link.RouteService
     | AccessRules
     | UnreadableOrder
 )

@@ -31,6 +31,7 @@ from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.bridge import Bridges
+from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.exec import ExecProcesses
 from trimast.agent.runtime.gang_gate import AwaitGang, GangGate, never_wait
@@ -39,6 +40,7 @@ from trimast.agent.runtime.isolation import NO_ISOLATION, IsolationSettings
 from trimast.agent.runtime.launch_pipeline import (
     LaunchFetcher,
     LaunchPreparerPool,
+    error_event,
     revoked_event,
     started_event,
     termination_event,
@@ -55,11 +57,14 @@ from trimast.agent.runtime.preparation import Admit, LaunchPreparer, Prepared, w
 from trimast.agent.runtime.secrets import TaskSecrets, has_secrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage, UsageQuery
+from trimast.agent.runtime.uses.hosts import find_gateway
+from trimast.agent.runtime.uses.routes import Follow, ServiceRoutes
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.steps import BUILDS
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import JOBS, LaunchId, TaskKey
+from trimast.process.background_tasks import BackgroundTasks
 
 
 class HeldTask(Struct):
@@ -107,6 +112,7 @@ class LauncherContainerizer:
         preparer_pool: The threads that create sandboxes.
         exec_processes: Runs commands in tasks.
         terminals: The terminals of tasks that have one.
+        routes: Leads tasks to the services that they use.
         wants_lease: Set when the launcher may lack the lease of a task.
     """
 
@@ -127,6 +133,7 @@ class LauncherContainerizer:
         room: InputRoom | None = None,
         checkpoints: CheckpointDownloader | None = None,
         await_gang: AwaitGang = never_wait,
+        follow: Follow = lambda _uses: None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -208,6 +215,13 @@ class LauncherContainerizer:
         )
         self.upgrade = LauncherUpgrade(self.link, self._list_live_tasks)
         self.exec_processes = ExecProcesses(self.link.send, directory)
+        self.routes = ServiceRoutes(
+            directory / "forwarder",
+            follow=follow,
+            find_gateway=partial(find_gateway, self.podman, isolation.bridge_subnet),
+            find_launcher=lambda: self.link.pid,
+        )
+        self._routing = BackgroundTasks()
 
     def _list_live_tasks(self) -> Iterator[LiveTask]:
         if self._environments is not None:
@@ -249,6 +263,7 @@ class LauncherContainerizer:
         self._containers.open()
         self._bridges.open()
         self.exec_processes.open()
+        self.routes.open()
         await self.link.open()
         if self._isolation.mode is Isolation.CGROUP and self.link.isolation == PROCESS:
             # The next attempt needs a new launcher, so let this one exit.
@@ -265,7 +280,16 @@ class LauncherContainerizer:
         if order.needs_lease:
             self.wants_lease.set()
         self._gangs.expect(order)
-        self.preparer_pool.add(order)
+        if order.options.uses:
+            self._routing.start(self._route_and_prepare(order))
+        else:
+            self.preparer_pool.add(order)
+
+    async def _route_and_prepare(self, order: StartProcess) -> None:
+        try:
+            self.preparer_pool.add(await self.routes.provide(order))
+        except (CannotStart, OSError) as error:
+            self._on_prepared(order, error_event(LaunchId(order.key, order.fence), error))
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
         run = LaunchId(key, fence)
@@ -291,6 +315,7 @@ class LauncherContainerizer:
             self._containers.keep(run, owner_of(directory))
         self._bridges.keep(run)
         self._secrets.keep(run)
+        self.routes.keep(run)
         if self._environments is not None and order.key.framework_id == JOBS:
             self._environments.caches.keep(run, directory)
         self.link.send(watch)
@@ -299,6 +324,7 @@ class LauncherContainerizer:
         self.link.send(msg.ListTasks())
         self._containers.end_unknown()
         self._secrets.delete_unknown()
+        self.routes.drop_unknown()
 
     def terminate(
         self,
@@ -347,6 +373,7 @@ class LauncherContainerizer:
         self._containers.forget(LaunchId(key, fence))
         self._bridges.forget(LaunchId(key, fence))
         self._gangs.forget(LaunchId(key, fence))
+        self.routes.forget(LaunchId(key, fence))
         self._secrets.forget(LaunchId(key, fence))
         self.terminals.forget(LaunchId(key, fence))
         if self._environments is not None:
@@ -392,6 +419,7 @@ class LauncherContainerizer:
         self._send_forget()
         self.exec_processes.on_launcher_lost()
         await self._gangs.close()
+        await self._routing.close()
         await self._fetches.close()
         if self._environments is not None:
             await self._environments.close()
@@ -402,6 +430,7 @@ class LauncherContainerizer:
             await self.link.close(msg.Detach())
         await self._containers.close(end=end)
         await self._bridges.close(end=end)
+        await self.routes.close(end=end)
         if end:
             self._secrets.delete_all()
 

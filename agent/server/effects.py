@@ -26,6 +26,7 @@ from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.containerizer import Containerizer
 from trimast.agent.runtime.prober import Prober
+from trimast.agent.runtime.uses.routes import ServiceRoutes
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.result_checker import ResultChecker
 from trimast.agent.sandbox.sandboxes import Sandboxes, write_time_limit
@@ -89,6 +90,7 @@ class EffectPerformer:
         copier: ResultCopier,
         disk_limits: DiskLimits,
         volumes: Volumes,
+        routes: ServiceRoutes,
         access: AgentAccess,
         on_admitted: Callable[[str], None],
         on_end: Callable[[int], None],
@@ -109,6 +111,7 @@ class EffectPerformer:
         self._copier = copier
         self._disk_limits = disk_limits
         self._volumes = volumes
+        self._routes = routes
         self._access = access
         self._on_admitted = on_admitted
         self._on_end = on_end
@@ -137,6 +140,7 @@ class EffectPerformer:
                 | agent_link.BrokenGpus()
                 | agent_link.Pong()
                 | agent_link.Goodbye()
+                | agent_link.FollowServices()
                 | agent_link.StopAnnounced()
                 | agent_link.ResultsVerified()
                 | agent_link.ResultsCopied()
@@ -148,6 +152,8 @@ class EffectPerformer:
                 | agent_link.VolumesDestroyed()
             ):
                 self._link.send(effect)
+            case agent_link.RouteService():
+                self._routes.update(effect)
             case fx.SaveAccessRules():
                 self._access.keep(effect.rules)
             case fx.ReconcileVolumes():
@@ -212,6 +218,7 @@ class EffectPerformer:
                 self._log_and_count(effect)
             case LogRegistered():
                 self._announce_registration(effect)
+                self._routes.announce()
             case fx.ExitAgent():
                 log.info("agent_exiting", reason=effect.reason, exit_code=effect.exit_code)
                 self._on_end(effect.exit_code)

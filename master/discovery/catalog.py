@@ -6,8 +6,8 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from trimast.master.catch_up import AppliedLog, has_caught_up
+from trimast.master.registry.services.addresses import InstanceAddress, address_of, numbers_of
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.services.addresses import InstanceAddress, address_of, numbers_of
 from trimast.model.ids import JobName
 from trimast.process.event_loop import Slice, rest
 from trimast.process.shared_calls import SharedCalls

@@ -28,7 +28,7 @@ from msgspec import Struct, field
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.registry.jobs.names import find_in_dns
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.views.services.addresses import InstanceAddress, address_of
+from trimast.master.registry.services.addresses import InstanceAddress, address_of
 from trimast.model.addresses import address_in
 from trimast.model.ids import JobName
 from trimast.process.clock import monotonic_ms

@@ -72,6 +72,7 @@ from trimast.master.leader.results.copy_schedule import schedule_survey
 from trimast.master.leader.results.eviction import schedule_eviction
 from trimast.master.leader.results.manifests import notice_new_manifests, on_manifest_written
 from trimast.master.leader.scheduler.reservations import schedule_review
+from trimast.master.leader.services.routing import on_services_followed
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from trimast.master.leader.timers import bind_periodic_tasks, next_deadline_ms, on_deadline_passed
@@ -184,6 +185,8 @@ class Leader:
                 return on_executor_shutdown_requested(state.frameworks, event, now_ms)
             case agent_link.VolumesDestroyed():
                 return on_volumes_destroyed(state, event, now_ms)
+            case agent_link.FollowServices():
+                return on_services_followed(state, event, now_ms)
             case agent_link.Goodbye():
                 return on_goodbye(state.sessions, event, now_ms)
             case agent_link.Pong():

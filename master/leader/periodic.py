@@ -55,6 +55,7 @@ class PeriodicTask(IntEnum):
     COPY_RESULTS = auto()
     SPREAD_SERVICES = auto()
     COVER_AGENTS = auto()
+    ROUTE_SERVICES = auto()
 
 
 ON_DEMAND: Final = {
@@ -71,5 +72,6 @@ ON_DEMAND: Final = {
     PeriodicTask.COPY_RESULTS,
     PeriodicTask.SPREAD_SERVICES,
     PeriodicTask.COVER_AGENTS,
+    PeriodicTask.ROUTE_SERVICES,
 }
 """The tasks that are scheduled only by the event that gives them work."""

@@ -54,6 +54,7 @@ from trimast.master.leader.scheduler.reservations import maintain_reservations
 from trimast.master.leader.services.autoscaler import scale_services
 from trimast.master.leader.services.every_agent import cover_agents
 from trimast.master.leader.services.rolling_updates import advance_rolling_updates
+from trimast.master.leader.services.routing import route_services
 from trimast.master.leader.services.spreading import spread_services
 from trimast.master.leader.services.surges import advance_surges
 from trimast.master.leader.state import LeaderState
@@ -131,6 +132,7 @@ def bind_periodic_tasks(state: LeaderState) -> Handlers:
         PeriodicTask.SCALE_SERVICES: partial(scale_services, state.jobs),
         PeriodicTask.SPREAD_SERVICES: partial(spread_services, state.jobs),
         PeriodicTask.COVER_AGENTS: partial(cover_agents, state.jobs),
+        PeriodicTask.ROUTE_SERVICES: partial(route_services, state),
         PeriodicTask.SCALE_POOLS: partial(scale_pools, state.pools),
         PeriodicTask.RUN_CRON_JOBS: partial(run_cron_jobs, state.jobs),
         PeriodicTask.MAINTAIN_RESERVATIONS: partial(maintain_reservations, state.jobs),

@@ -190,6 +190,9 @@ class _CommonFields(TypedDict, total=False):
     network: Literal["host", "none", "bridge"] | None
     """Network of each instance: that of the `host`, its own address on a `bridge`, or `none`.
     Default: `host`; with `publish`, usually `bridge`."""
+    uses: list[str] | tuple[str, ...] | None
+    """Services to connect to. Each task gets `NAME_HOST` and `NAME_PORT`, which always lead to a
+    ready instance. The job starts once they are healthy. Example: `["db"]`."""
     outputs: list[str] | tuple[str, ...] | None
     """Files and directories in the sandbox that are results, besides stdout and stderr. An attempt
     fails if a pattern matches nothing. Without any, all files that it writes are results. Example:

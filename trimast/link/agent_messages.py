@@ -121,6 +121,7 @@ def _notice(value_type: Any, message_type: Any) -> MessageMap[Any, Any]:
 
 NOTICES: Final = {
     "goodbye": _notice(agent_link.Goodbye, pb.Goodbye),
+    "follow_services": _notice(agent_link.FollowServices, pb.FollowServices),
     "stop_announced": _notice(agent_link.StopAnnounced, pb.StopAnnounced),
     "results_verified": _notice(agent_link.ResultsVerified, pb.ResultsVerified),
     "results_copied": _notice(agent_link.ResultsCopied, pb.ResultsCopied),

@@ -53,6 +53,7 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "shutdown": MessageMap(agent_link.ShutDownExecutor, pb.ShutDownExecutor),
     "framework_updated": MessageMap(agent_link.FrameworkChanged, pb.FrameworkUpdated, _FRAMEWORKS),
     "keep_volumes": MessageMap(agent_link.KeepVolumes, pb.KeepVolumes, _VOLUMES),
+    "route_service": MessageMap(agent_link.RouteService, pb.RouteService),
     "ping": MessageMap(agent_link.Ping, pb.Ping),
     "verify_results": MessageMap(agent_link.VerifyResults, pb.VerifyResults),
     "write_manifest": MessageMap(agent_link.WriteManifest, pb.WriteManifest),

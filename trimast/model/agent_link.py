@@ -39,6 +39,7 @@ from trimast.model.jobs.checkpoints import (
 )
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import Holder, JobInput, ResultPlan
+from trimast.model.jobs.uses import ServiceUse
 from trimast.model.status_update import CallCounts, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
@@ -212,6 +213,13 @@ class KeepVolumes(Value):
     volumes: tuple[VolumeRecord, ...]
 
 
+class RouteService(Value):
+    """The `HOST:PORT` of ready instances of a service in `FollowServices`, after each change."""
+
+    use: ServiceUse
+    addresses: tuple[str, ...]
+
+
 class Ping(Value):
     """A heartbeat, to be answered with a pong.
 
@@ -317,6 +325,7 @@ Order = (
     | ShutDownExecutor
     | FrameworkChanged
     | KeepVolumes
+    | RouteService
     | AccessRules
     | Ping
     | VerifyResults
@@ -556,6 +565,13 @@ class Pong(Value):
     machine: MachineReport | None = None
 
 
+class FollowServices(Value):
+    """All services that the agent's tasks use. Sent after each change, and on each new link."""
+
+    link_id: LinkId
+    uses: tuple[ServiceUse, ...]
+
+
 class Goodbye(Value):
     """The agent exits in an orderly way and leaves its tasks running, usually for a restart."""
 
@@ -597,6 +613,7 @@ AgentMessage = (
     | StatusReports
     | Pong
     | Goodbye
+    | FollowServices
     | StopAnnounced
     | ResultsVerified
     | ResultsCopied

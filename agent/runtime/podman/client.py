@@ -312,6 +312,12 @@ class Podman:
         await self._call("untag", image_id)
         await self._call("rmi", "--no-prune", image_id)
 
+    async def find_gateway(self) -> str:
+        """Return this machine's address on the default bridge. Raises PodmanFailed."""
+        template = "{{range .Subnets}}{{.Gateway}} {{end}}"
+        gateways = await self._call("network", "inspect", "--format", template, "podman")
+        return gateways.partition(" ")[0]
+
     async def inspect(self, name: str) -> ContainerState | None:
         """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""
         code, output, errors = await self._run("container", "inspect", name)

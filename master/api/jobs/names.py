@@ -70,6 +70,8 @@ async def wait_for_earlier(
 
 def _list_dependency_names(info: JobInfo) -> Iterator[str]:
     """Yield the bare names of all jobs that the dependencies of a submitted job may mean."""
+    for use in info.run.options.uses:
+        yield use.name.rpartition("/")[2]
     for dependency in info.policy.after:
         name = name_of(dependency.job.rpartition("/")[2])
         yield name

@@ -41,6 +41,7 @@ from trimast.master.api.jobs.restarts import check_move, validate_restart
 from trimast.master.api.jobs.result_routes import forget_past
 from trimast.master.api.jobs.same_job import match_stored_job
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
+from trimast.master.api.jobs.uses import bind_uses
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.router import WAIT_MAX_MS, Call, Count, route
@@ -209,6 +210,7 @@ class JobRoutes:
             if defaults := find_defaults(call.registry.job_rules, job.with_policy(role=role)):
                 job = await self._parse(body, defaults)
             job = bind_names(call, job.with_policy(role=role), key)
+            job = bind_uses(call, job)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
                 job = await match_stored_job(job, known, body)

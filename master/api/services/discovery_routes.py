@@ -17,6 +17,7 @@ from trimast.master.api.router import WAIT_MAX_MS, Call, route
 from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
 from trimast.master.registry.jobs.names import find_in_dns
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.services.addresses import InstanceAddress, services_of
 from trimast.master.server.change_watch import (
     INTERVAL_MIN_S,
     SWEEP_S,
@@ -24,7 +25,6 @@ from trimast.master.server.change_watch import (
     job_subject,
     wait_until,
 )
-from trimast.master.views.services.addresses import InstanceAddress, services_of
 from trimast.model.access import Verb
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import PORTS_MAX

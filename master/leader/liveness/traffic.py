@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from msgspec import Struct, field
 
+from trimast.master.leader.liveness.followers import Followers
 from trimast.master.leader.liveness.links import MS_PER_AGENT, AgentLink
 from trimast.master.registry.job_commands.lost_results import MarkResultsLost
 from trimast.model.agent_link import Hello, LinkId, Order, VerifyResults
@@ -62,6 +63,7 @@ class LinkTraffic(Struct):
         invited_ms: When links were last invited in the background.
         without_rules: The links that have not been sent the latest access rules.
         rules_shared_ms: When those were last sent to a batch of links.
+        followers: The links that follow the addresses of services.
     """
 
     ping_queue: OrderedDict[LinkId, AgentLink] = field(default_factory=OrderedDict)
@@ -75,6 +77,7 @@ class LinkTraffic(Struct):
     invited_ms: int = -(1 << 62)
     without_rules: dict[LinkId, None] = field(default_factory=dict)
     rules_shared_ms: int = -(1 << 62)
+    followers: Followers = field(default_factory=Followers)
     _last_ping_ms: int = -(1 << 62)
 
     def schedule_ping(self, link: AgentLink, earliest_ms: int) -> None:
@@ -100,3 +103,4 @@ class LinkTraffic(Struct):
         self.to_invite.pop(link_id, None)
         self.held_orders.pop(link_id, None)
         self.without_rules.pop(link_id, None)
+        self.followers.follow(link_id, ())

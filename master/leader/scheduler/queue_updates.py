@@ -142,6 +142,9 @@ def requeue(state: JobScheduler, name: JobName, now_ms: int) -> None:
     """Put a job where it belongs: into the queue, among the unschedulable jobs, or into neither."""
     job = state.registry.jobs.records.get(name)
     state.track(name)
+    if name in state.traffic.followers.named:
+        state.traffic.followers.changed |= state.traffic.followers.named[name]
+        state.schedule_by(PeriodicTask.ROUTE_SERVICES, now_ms, now_ms)
     if name in state.spreading:
         state.reschedule(PeriodicTask.SPREAD_SERVICES, now_ms, is_more=False)
     if name in state.on_every_agent:

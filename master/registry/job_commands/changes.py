@@ -25,7 +25,6 @@ _FIXED = {
     "is_on_every_agent": "every_agent",
     "ntasks": "nodes",
     "is_shared": "shared",
-    "after": "after",
     "input_from": "input_from",
     "is_at_most_once": "at_most_once",
 }
@@ -142,6 +141,8 @@ def _validate_change(job: JobRecord, info: JobInfo, at_ms: int) -> str | None:
     for attribute, field in _FIXED.items():
         if getattr(info.policy, attribute) != getattr(job.info.policy, attribute):
             return f"there is a job {name} with another `{field}`; {hint}"
+    if info.explicit_dependencies != job.info.explicit_dependencies:
+        return f"there is a job {name} with another `after`; {hint}"
     if (info.policy.cron is None) != (job.info.policy.cron is None):
         preposition = "with" if job.info.policy.cron else "without"
         return f"there is a job {name} {preposition} `cron`; {hint}"

@@ -258,6 +258,10 @@ class JobsState:
             # The time of a pause does not count toward the deadline.
             progress = replace(record.progress, at_ms=at_ms - self.skew_ms)
             record = replace(record, progress=progress)
+        before = self.records.get(name)
+        if before is not None and before.info.policy.after != record.info.policy.after:
+            self._unindex_dependencies(before)  # An update has changed `uses`.
+            self._index_dependencies(record)
         if record.info.policy.is_service:
             self.attempts.compact(name)  # A service outlives any number of agents.
         record = self._with_modify_index(record)
@@ -346,10 +350,7 @@ class JobsState:
             drop_key(self.numbered, name_of(job), job)
         drop_key(self.blocks, record.index // INDEXES_PER_BLOCK, job)
         self.finished.pop(job, None)
-        for dependency in record.info.policy.after:
-            drop_key(self.dependents, dependency.job, job)
-            if dependency.job not in self.dependents:
-                drop_key(self.awaited, name_of(dependency.job), dependency.job)
+        self._unindex_dependencies(record)
         for name in self.dependents.get(job, ()):
             dependent = self.records[name]
             # An older dependent has waited for an earlier job of this name.
@@ -416,6 +417,15 @@ class JobsState:
     def _index_new(self, record: JobRecord) -> None:
         self._index_name(record)
         add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)
+        self._index_dependencies(record)
+
+    def _unindex_dependencies(self, record: JobRecord) -> None:
+        for dependency in record.info.policy.after:
+            drop_key(self.dependents, dependency.job, record.info.name)
+            if dependency.job not in self.dependents:
+                drop_key(self.awaited, name_of(dependency.job), dependency.job)
+
+    def _index_dependencies(self, record: JobRecord) -> None:
         for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None
             if KEY_MARK in dependency.job:

@@ -48,7 +48,7 @@ def define_job(
     if may_read_output:
         command_fields = _describe_command(info)
     dependencies: list[str] = []
-    for dependency in info.policy.after:
+    for dependency in info.explicit_dependencies:
         suffix = ":any" if dependency.may_fail else ""
         dependencies.append(dependency.describe(show(dependency.job)) + suffix)
     # False and empty values are dropped below, so `condition and value` is an optional field.
@@ -86,6 +86,7 @@ def define_job(
         "at_most_once": info.policy.is_at_most_once,
         "time_limit": info.time_limit_ms and duration_text(info.time_limit_ms),
         **_describe_options(info.run.options, may_read_output=may_read_output),
+        "uses": [use.name for use in info.run.options.uses],
         "kill_grace": grace_ms is not None and duration_text(grace_ms),
         "priority": info.policy.priority,
         "strategy": info.policy.strategy,

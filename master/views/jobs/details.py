@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from trimast.master.leader.grace_periods import find_kill_time_ms
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.services.addresses import InstanceAddress
 from trimast.master.views.cluster.results import find_under_replication
 from trimast.master.views.jobs.attempts import (
     AttemptRow,
@@ -18,7 +19,6 @@ from trimast.master.views.jobs.attempts import (
 from trimast.master.views.jobs.checkpoints import describe_copies
 from trimast.master.views.jobs.instance_rows import InstanceRow, decided_row, open_instances
 from trimast.master.views.jobs.rows import JobRow, job_row
-from trimast.master.views.services.addresses import InstanceAddress
 from trimast.master.views.services.rollouts import Rollout, describe_rollout
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS

@@ -5,13 +5,13 @@ from msgspec import Struct, field
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.services.addresses import address_of
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.agent_names import agent_name_of, hostname_of
 from trimast.master.views.jobs.attempts import INSTANCES_SHOWN, InstanceStates, deciding_attempt
 from trimast.master.views.jobs.checkpoints import CheckpointCopy
 from trimast.master.views.jobs.failure_groups import item_of
 from trimast.master.views.jobs.report import started_at_ms
-from trimast.master.views.services.addresses import address_of
 from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, items_of, ports_of, task_id_of
 from trimast.model.jobs.items import Parameter

@@ -424,6 +424,7 @@ class AgentMessage(_message.Message):
     DISK_SPACE_FIELD_NUMBER: _builtins.int
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     GOODBYE_FIELD_NUMBER: _builtins.int
+    FOLLOW_SERVICES_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
     STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
     RESULTS_VERIFIED_FIELD_NUMBER: _builtins.int
@@ -453,6 +454,8 @@ class AgentMessage(_message.Message):
     def broken_gpus(self) -> Global___BrokenGpus: ...
     @_builtins.property
     def goodbye(self) -> Global___Goodbye: ...
+    @_builtins.property
+    def follow_services(self) -> Global___FollowServices: ...
     @_builtins.property
     def stall(self) -> Global___Stall: ...
     @_builtins.property
@@ -484,6 +487,7 @@ class AgentMessage(_message.Message):
         disk_space: Global___DiskSpace | None = ...,
         broken_gpus: Global___BrokenGpus | None = ...,
         goodbye: Global___Goodbye | None = ...,
+        follow_services: Global___FollowServices | None = ...,
         stall: Global___Stall | None = ...,
         stop_announced: Global___StopAnnounced | None = ...,
         results_verified: Global___ResultsVerified | None = ...,
@@ -494,11 +498,11 @@ class AgentMessage(_message.Message):
         results_copied: Global___ResultsCopied | None = ...,
         results_damaged: Global___ResultsDamaged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_copied", b"results_copied", "results_damaged", b"results_damaged", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "follow_services", b"follow_services", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_copied", b"results_copied", "results_damaged", b"results_damaged", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_copied", b"results_copied", "results_damaged", b"results_damaged", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "follow_services", b"follow_services", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_copied", b"results_copied", "results_damaged", b"results_damaged", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "health", "results_copied", "results_damaged"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "follow_services", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "health", "results_copied", "results_damaged"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -519,6 +523,7 @@ class MasterMessage(_message.Message):
     TO_EXECUTOR_FIELD_NUMBER: _builtins.int
     SHUTDOWN_FIELD_NUMBER: _builtins.int
     KEEP_VOLUMES_FIELD_NUMBER: _builtins.int
+    ROUTE_SERVICE_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
     FRAMEWORK_UPDATED_FIELD_NUMBER: _builtins.int
     VERIFY_RESULTS_FIELD_NUMBER: _builtins.int
@@ -550,6 +555,8 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def keep_volumes(self) -> Global___KeepVolumes: ...
     @_builtins.property
+    def route_service(self) -> Global___RouteService: ...
+    @_builtins.property
     def access(self) -> Global___AccessRules: ...
     @_builtins.property
     def framework_updated(self) -> Global___FrameworkUpdated: ...
@@ -579,6 +586,7 @@ class MasterMessage(_message.Message):
         to_executor: Global___ExecutorMessage | None = ...,
         shutdown: Global___ShutDownExecutor | None = ...,
         keep_volumes: Global___KeepVolumes | None = ...,
+        route_service: Global___RouteService | None = ...,
         access: Global___AccessRules | None = ...,
         framework_updated: Global___FrameworkUpdated | None = ...,
         verify_results: Global___VerifyResults | None = ...,
@@ -588,11 +596,11 @@ class MasterMessage(_message.Message):
         greeting: Global___Greeting | None = ...,
         copy_results: Global___CopyResults | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "copy_results", b"copy_results", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "copy_results", b"copy_results", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "route_service", b"route_service", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "copy_results", b"copy_results", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "copy_results", b"copy_results", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "route_service", b"route_service", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "set_time_limit", "greeting", "copy_results"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "route_service", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "set_time_limit", "greeting", "copy_results"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -2137,6 +2145,54 @@ class VolumesDestroyed(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___VolumesDestroyed: _TypeAlias = VolumesDestroyed  # noqa: Y015
+
+@_typing.final
+class FollowServices(_message.Message):
+    """All services that the tasks of an agent use. Sent after each change, and on each new link."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    USES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def uses(self) -> _containers.RepeatedCompositeFieldContainer[_task_pb2.ServiceUse]: ...
+    def __init__(
+        self,
+        *,
+        uses: _abc.Iterable[_task_pb2.ServiceUse] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["uses", b"uses"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FollowServices: _TypeAlias = FollowServices  # noqa: Y015
+
+@_typing.final
+class RouteService(_message.Message):
+    """The HOST:PORT of ready instances of a followed service. Sent after each change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    USE_FIELD_NUMBER: _builtins.int
+    ADDRESSES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def use(self) -> _task_pb2.ServiceUse: ...
+    @_builtins.property
+    def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        use: _task_pb2.ServiceUse | None = ...,
+        addresses: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["use", b"use"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "use", b"use"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RouteService: _TypeAlias = RouteService  # noqa: Y015
 
 @_typing.final
 class Ping(_message.Message):

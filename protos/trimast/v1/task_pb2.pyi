@@ -434,6 +434,7 @@ class ProcessOptions(_message.Message):
     AWAITS_GANG_FIELD_NUMBER: _builtins.int
     NODE_TASKS_FIELD_NUMBER: _builtins.int
     NODE_AGENTS_FIELD_NUMBER: _builtins.int
+    USES_FIELD_NUMBER: _builtins.int
     has_stdin: _builtins.bool
     output: _builtins.str
     error: _builtins.str
@@ -455,6 +456,8 @@ class ProcessOptions(_message.Message):
     def environment(self) -> Global___ProcessOptions.Environment: ...
     @_builtins.property
     def node_agents(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def uses(self) -> _containers.RepeatedCompositeFieldContainer[Global___ServiceUse]: ...
     def __init__(
         self,
         *,
@@ -474,16 +477,44 @@ class ProcessOptions(_message.Message):
         awaits_gang: _builtins.bool = ...,
         node_tasks: _builtins.int = ...,
         node_agents: _abc.Iterable[_builtins.str] | None = ...,
+        uses: _abc.Iterable[Global___ServiceUse] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "environment", b"environment", "workdir", b"workdir"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "awaits_gang", b"awaits_gang", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "node_agents", b"node_agents", "node_tasks", b"node_tasks", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "workdir", b"workdir"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_workdir", b"_workdir", "awaits_gang", b"awaits_gang", "counts_calls", b"counts_calls", "environment", b"environment", "error", b"error", "has_stdin", b"has_stdin", "is_service", b"is_service", "kill_signal", b"kill_signal", "local_image_id", b"local_image_id", "mounts", b"mounts", "node_agents", b"node_agents", "node_tasks", b"node_tasks", "output", b"output", "peers", b"peers", "secret_variables", b"secret_variables", "survives_oom", b"survives_oom", "uses", b"uses", "workdir", b"workdir"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__workdir: _TypeAlias = _typing.Literal["workdir"]  # noqa: Y015
     _WhichOneofArgType__workdir: _TypeAlias = _typing.Literal["_workdir", b"_workdir"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__workdir) -> _WhichOneofReturnType__workdir | None: ...
 
 Global___ProcessOptions: _TypeAlias = ProcessOptions  # noqa: Y015
+
+@_typing.final
+class ServiceUse(_message.Message):
+    """See trimast/model/jobs/uses.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    owner: _builtins.str
+    index: _builtins.int
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "name", b"name", "owner", b"owner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ServiceUse: _TypeAlias = ServiceUse  # noqa: Y015
 
 @_typing.final
 class Resources(_message.Message):

@@ -44,6 +44,9 @@ class Unlinked:
     def send(self, message: object) -> None:
         pass
 
+    def announce(self) -> None:
+        pass
+
 
 class Stage:
     def __init__(self, tmp_path: Path) -> None:
@@ -68,6 +71,7 @@ class Stage:
             result_checker=unused,
             copier=unused,
             volumes=unused,
+            routes=unused,
             access=unused,
             on_admitted=lambda _distrusted: self.told.append("admitted"),
             on_end=self.told.append,

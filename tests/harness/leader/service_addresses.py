@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from trimast.master.views.services.addresses import InstanceAddress, address_of, numbers_of
+from trimast.master.registry.services.addresses import InstanceAddress, address_of, numbers_of
 from trimast.model.ids import JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 

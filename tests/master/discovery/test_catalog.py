@@ -9,7 +9,7 @@ from tests.harness.leader.service_addresses import WEB, a_service, report
 from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.master.discovery import catalog as subject
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
-from trimast.master.views.services.addresses import address_of
+from trimast.master.registry.services.addresses import address_of
 from trimast.process.event_loop import Slice
 
 

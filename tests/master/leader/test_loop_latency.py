@@ -55,10 +55,10 @@ from trimast.master.leader.liveness import traffic as link_traffic
 from trimast.master.leader.liveness.links import MS_PER_AGENT
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.metrics.gauges import StateCollector
+from trimast.master.registry.services.addresses import services_of
 from trimast.master.registry.snapshot import capture
 from trimast.master.views.cluster.counts import cluster_counts
 from trimast.master.views.cluster.roles import role_rows
-from trimast.master.views.services.addresses import services_of
 from trimast.model.ids import OfferId, TaskId
 
 pytestmark = pytest.mark.heavy

@@ -32,6 +32,7 @@ from trimast.master.registry.cluster.restore import begin_restored_cluster, hold
 from trimast.master.registry.job_commands.submission import JobAction
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.services.addresses import address_of
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
@@ -41,7 +42,6 @@ from trimast.master.views.cluster.restore_hold import (
     validate_release,
 )
 from trimast.master.views.jobs.explanations import explanation
-from trimast.master.views.services.addresses import address_of
 from trimast.model.agent import HeldTask, ServiceTask
 from trimast.model.agent_link import Inventory, KillTask, LinkId
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey

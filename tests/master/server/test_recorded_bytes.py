@@ -110,6 +110,7 @@ from trimast.model.agent_link import (
     PauseTask,
     Ping,
     ReportsTaken,
+    RouteService,
     RunTask,
     SetTimeLimit,
     ShutDownExecutor,
@@ -138,6 +139,7 @@ from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
 from trimast.model.jobs.results import Holder
 from trimast.model.jobs.rules import Bounds, JobRules
+from trimast.model.jobs.uses import ServiceUse
 from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
 from trimast.model.releases import COMMAND_VERSION
 from trimast.model.resource_syntax import Quantities, Quantity
@@ -170,6 +172,7 @@ ORDERS: Final[list[Order]] = [
     KillTask(FRAMEWORK, TASK, 0),
     PauseTask(FRAMEWORK, TASK, paused=True),
     SetTimeLimit(TASK, 60_000),
+    RouteService(ServiceUse("db", "ann", 7), ("10.0.0.1:31000",)),
     ExecutorMessage(FRAMEWORK, EXECUTOR, b"data"),
     ShutDownExecutor(FRAMEWORK, EXECUTOR),
     ReportsTaken((b"1", b"2")),
@@ -409,7 +412,9 @@ def add_database(state: RegistryState, service: JobInfo) -> None:
     environment = Environment("ab", "3.11", ("src",), "/bin/python3", "json")
     info = replace(service, name=JobName("db")).with_run(
         claims=(VolumeClaim("data", "/data", 64),),
-        options=replace(service.run.options, environment=environment),
+        options=replace(
+            service.run.options, environment=environment, uses=(ServiceUse("a", "b", 1),)
+        ),
     )
     pin = ImagePin(1, "sha256:00", has_run=True)
     state.jobs.put(JobRecord(info, 6, 7, progress=RolloutProgress(8), image_pins=(pin,)), 8)

@@ -17,6 +17,7 @@ from trimast.model.agent import HeldTask, HeldVolume
 from trimast.model.attributes import Attribute
 from trimast.model.ids import ExecutorId, JobName
 from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
+from trimast.model.jobs.uses import ServiceUse
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.status_update import (
     ERROR_LINE_CHARS_MAX,
@@ -40,6 +41,7 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
     agent_link.Inventory(LINK, (HeldTask(*KEY, 7),)),
     agent_link.Pong(LINK, (agent_link.TaskSample(KEY.task_id, CallCounts(1, 2), 0),)),
     agent_link.Goodbye(LINK),
+    agent_link.FollowServices(LINK, (ServiceUse("db", "ann", 7),)),
     agent_link.StopAnnounced(LINK),
     agent_link.ResultsVerified(LINK, (0, 7)),
     agent_link.ResultsCopied(LINK, 3, (0,), (1,), (2,), (3,), "no room", is_job_at_fault=True),

@@ -54,6 +54,7 @@ EXAMPLES: Final[dict[str, Any]] = {
     "volumes": ["/srv:/data:ro", "db:/db:2G"],
     "publish": [80, "8443:443"],
     "network": "none",
+    "uses": ["db"],
     "cpus": 2,
     "memory": 64,
     "memory_limit": 256,
@@ -88,8 +89,8 @@ OPTIONS_OF_FIELDS: Final = sorted(
     - {"local_image_id", "awaits_gang", "node_tasks", "node_agents"}
 )
 """An agent reports the id of a local image, and the leader describes the attempt of a gang."""
-PREPARED_OPTIONS: Final = [option for option in OPTIONS_OF_FIELDS if option != "environment"]
-"""An environment is provided later, together with the files of the task."""
+PREPARED_OPTIONS: Final = sorted(set(OPTIONS_OF_FIELDS) - {"environment", "uses"})
+"""An environment is provided later, with the files of the task, and `uses` are routed earlier."""
 
 
 def orders_without_and_with(field: str) -> tuple[RunTask, RunTask]:

@@ -103,6 +103,14 @@ JOB_OPTIONS: Final = (
         choices=("host", "none", "bridge"),
     ),
     JobOption(
+        "--uses",
+        "uses",
+        "Services to connect to. Each task gets NAME_HOST and NAME_PORT, which always lead to a"
+        " ready instance. The job starts once they are healthy. Can be repeated.",
+        kind="list",
+        metavar="SERVICE",
+    ),
+    JobOption(
         "--outputs",
         "outputs",
         "Files and directories in the sandbox that are results, besides stdout and stderr. An "

@@ -28,6 +28,7 @@ from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
 from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.jobs.traits import NO_TRAITS, JobTraits, read_traits
+from trimast.model.jobs.uses import list_dependent_variables
 from trimast.model.jobs.volumes import VolumeClaim
 from trimast.model.notifications import Event
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
@@ -85,11 +86,13 @@ class Dependency(Value):
     Attributes:
         may_fail: Start this job even if the other one has failed.
         number: The instance, or None for the whole job.
+        is_implied: It follows from `uses`, and so may change with an update.
     """
 
     job: JobName
     may_fail: bool = False
     number: Annotated[int | None, Since(FeatureGate.DEPEND_ON_INSTANCES)] = None
+    is_implied: Annotated[bool, Since(FeatureGate.USED_SERVICES)] = False
 
     def __str__(self) -> str:
         return self.describe(name_of(self.job))
@@ -290,6 +293,11 @@ class JobInfo(Value):
         if self.policy.is_gang:
             return self.count
         return 1
+
+    @property
+    def explicit_dependencies(self) -> list[Dependency]:
+        """The dependencies without those that `uses` implies."""
+        return [dependency for dependency in self.policy.after if not dependency.is_implied]
 
     @property
     def port_count(self) -> int:
@@ -519,6 +527,9 @@ def options_of(
     options = job.run.options
     if job.policy.has_nodes and number:  # Its processes write to the streams of the first node.
         options = replace(options, output="", error="")
+    inherited = [use.variable for use in job.run.secrets if use.variable]
+    if options.uses:
+        inherited += list_dependent_variables(options.uses, task.command.environment)
     return replace(
         options,
         output=output_path(job, number, options.output),
@@ -526,7 +537,7 @@ def options_of(
         workdir=cwd_of(job, number) if runs_entrypoint else None,
         is_service=job.policy.is_service,
         counts_calls=bool(job.run.calls),
-        secret_variables=tuple(use.variable for use in job.run.secrets if use.variable),
+        secret_variables=tuple(inherited),
         peers=peers,
         node_tasks=job.policy.ntasks,
         mounts=tuple(VolumeMount(claim.path) for claim in job.run.claims if claim.path),

@@ -49,6 +49,7 @@ from trimast.model.jobs.spec import (
     SecretSpec,
     UriSpec,
 )
+from trimast.model.jobs.uses import parse_uses
 from trimast.model.jobs.validation import check_job
 from trimast.model.jobs.volume_syntax import parse_volumes
 from trimast.model.jobs.volumes import VolumeClaim
@@ -204,6 +205,8 @@ def _build_options(spec: JobSpec) -> ProcessOptions:
     values = {name: getattr(spec, name) for name in OPTION_FIELDS}
     values["kill_signal"] = parse_signal(spec.kill_signal)
     values["environment"] = _build_environment(spec.environment)
+    with field_errors("uses"):
+        values["uses"] = parse_uses(spec.uses)
     survives_oom = spec.oom_policy is OomPolicy.CONTINUE
     return ProcessOptions(**values, has_stdin=spec.stdin, survives_oom=survives_oom)
 

@@ -3,6 +3,7 @@
 from typing import Annotated, Final
 
 from trimast.model.jobs.additions import Since
+from trimast.model.jobs.uses import ServiceUse
 from trimast.model.releases import FeatureGate
 from trimast.model.value import Value
 
@@ -54,7 +55,8 @@ class ProcessOptions(Value):
         survives_oom: The task continues if one of its processes is killed for lack of memory.
         is_service: The agent reports the task's CPU use.
         counts_calls: The agent reports how many calls the task has made.
-        secret_variables: The variables with secrets, which health checks inherit.
+        secret_variables: The variables that health checks take from the task, since its record
+            lacks their values: secrets, and the addresses of `uses`.
         peers: For a gang, the addresses of all instances, from which the agent writes `hostfile`.
         mounts: The named volumes.
         local_image_id: The image to run if the machine has it, whatever the tag stands for now.
@@ -63,6 +65,7 @@ class ProcessOptions(Value):
         node_tasks: See `JobPolicy.ntasks`.
         node_agents: For a job with `nodes`, `KEY@HOST:PORT` of the agent of each instance. KEY is
             as in `AgentRow.key`, and is empty without certificates.
+        uses: The services to which the agent forwards the task's connections.
     """
 
     has_stdin: bool = False
@@ -81,6 +84,7 @@ class ProcessOptions(Value):
     awaits_gang: Annotated[bool, Since(FeatureGate.GANGS_START_TOGETHER)] = False
     node_tasks: Annotated[int, Since(FeatureGate.NODES)] = 0
     node_agents: Annotated[tuple[str, ...], Since(FeatureGate.NODES)] = ()
+    uses: Annotated[tuple[ServiceUse, ...], Since(FeatureGate.USED_SERVICES)] = ()
 
     @property
     def merges_stderr(self) -> bool:

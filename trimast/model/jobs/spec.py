@@ -44,6 +44,7 @@ from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.provenance import ProvenanceSpec
 from trimast.model.jobs.results import OUTPUTS_MAX
 from trimast.model.jobs.secrets import USES_MAX
+from trimast.model.jobs.uses import SERVICES_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
 from trimast.model.notifications import RECIPIENTS_MAX, Event
 from trimast.model.specs import Spec, doc
@@ -345,6 +346,15 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             unset="`host`; with `publish`, usually `bridge`",
         ),
     ] = None
+    uses: Annotated[
+        Annotated[list[str], Meta(max_length=SERVICES_MAX)],
+        doc(
+            "Services to connect to. Each task gets `NAME_HOST` and `NAME_PORT`, which always lead"
+            " to a ready instance. The job starts once they are healthy.",
+            metavar="SERVICE",
+            example=["db"],
+        ),
+    ] = []
 
     # Results
 

@@ -210,6 +210,8 @@ def _count_placeholders(job: JobInfo) -> int:
 
 
 def _check_ports(job: JobInfo) -> None:
+    if job.run.options.uses and network_of(job.run.template) is Network.NONE:
+        raise ValueError("uses: cannot be combined with the network `none`")
     if not job.run.ports:
         return
     if network_of(job.run.template) is Network.NONE:

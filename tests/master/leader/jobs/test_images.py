@@ -9,8 +9,8 @@ from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from tests.harness.programs.containers import ROOT
 from trimast.master.api.jobs.parser import check_launchable
 from trimast.master.registry.job_commands.submission import FinishUpdate, JobAction
+from trimast.master.registry.services.addresses import address_of
 from trimast.master.views.jobs.explanations import warnings_about
-from trimast.master.views.services.addresses import address_of
 from trimast.model.agent import AgentInfo
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields

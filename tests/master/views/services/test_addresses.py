@@ -7,7 +7,7 @@ from tests.harness.leader.service_addresses import WEB, a_service, addresses, re
 from trimast.master.registry.job_commands.submission import JobAction
 from trimast.master.registry.jobs.lifecycle import stop_task
 from trimast.master.registry.records import AgentState
-from trimast.master.views.services.addresses import numbers_of, services_of
+from trimast.master.registry.services.addresses import numbers_of, services_of
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

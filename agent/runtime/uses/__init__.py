@@ -1,0 +1,1 @@
+"""Forwards the connections of tasks to the services in their `uses`."""
