@@ -36,7 +36,7 @@ REVIEWED: Final = {
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/shelf
-        runtime/podman/exit_marker
+        runtime/podman/exit_marker runtime/uses/routes
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir
@@ -73,7 +73,7 @@ REVIEWED: Final = {
         mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform
         checkpoints/downloads:_request checkpoints/downloads:_finish_restore
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
-        environments/activation:read_variables
+        environments/activation:read_variables runtime/uses/forwarder:_bind
     """,
 }
 """Modules and functions, by the reason why they are safe."""

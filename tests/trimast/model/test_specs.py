@@ -2,7 +2,8 @@
 
 import pytest
 
-from trimast.model.jobs.spec import CronSpec, JobSpec
+from trimast.model.jobs.spec import JobSpec
+from trimast.model.jobs.spec_parts import CronSpec
 from trimast.model.specs import Spec, doc, fields_of
 
 

@@ -21,8 +21,8 @@ from trimast.cli.job import option_table
 from trimast.cli.job.options import JobOption
 from trimast.jobs.description import RESERVED_BY_DASK, RESERVED_BY_MAP
 from trimast.model.jobs.provenance import ProvenanceSpec
-from trimast.model.jobs.spec import (
-    ClientJobSpec,
+from trimast.model.jobs.spec import ClientJobSpec
+from trimast.model.jobs.spec_parts import (
     CronSpec,
     EnvironmentSpec,
     HealthSpec,

@@ -40,12 +40,12 @@ from trimast.model.jobs.results import INPUTS_DIRECTORY, NO_STORE, normalize_sto
 from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
 from trimast.model.jobs.sandbox_paths import is_within
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
-from trimast.model.jobs.spec import (
+from trimast.model.jobs.spec import JobSpec
+from trimast.model.jobs.spec_parts import (
     MAX_DELAY_MIN,
     CronSpec,
     EnvironmentSpec,
     HealthSpec,
-    JobSpec,
     SecretSpec,
     UriSpec,
 )
