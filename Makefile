@@ -235,6 +235,7 @@ long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/tra
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3 certutil,fuse3 libnss3-tools)
 	@$(call install_tools,glewlwyd,glewlwyd)
+	@$(call install_tools,rsyslogd pg_createcluster,rsyslog postgresql)
 	@$(call install_tools,mpicc.mpich mpicc.openmpi,mpich libmpich-dev openmpi-bin libopenmpi-dev)
 	@$(call install,-e '.[engines$(comma)mpi]')
 

@@ -32,6 +32,7 @@ from trimast.agent.runtime.gpu_monitor import GpuWatch
 from trimast.agent.runtime.launcher_link import LauncherUnusable, check_running_launcher
 from trimast.agent.runtime.lease_renewal import keep_renewing
 from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.log_links import keep_unlinking
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
 from trimast.agent.server.effects import EffectPerformer
@@ -291,6 +292,7 @@ class RunningAgent:
         self._background_tasks.start(
             keep_renewing(self._state, self._execution.containerizer, self._link.renew_lease)
         )
+        self._background_tasks.start(keep_unlinking(self._work_dir.logs, self._state.tasks.keys))
         self._background_tasks.start(self._health_check.keep_checking())
         self._background_tasks.start(self._storage.disk_space.run_checks())
         self._background_tasks.start(self._stall_monitor.run())

@@ -70,6 +70,7 @@ class Execution:
             checkpoints=storage.checkpoints.downloader,
             await_gang=context.link.await_gang,
             follow=partial(_follow_services, context),
+            logs=work_dir.logs,
         )
         self.containerizer.link.watch_disk(find_floor(work_dir.path, storage.reserve))
         self._assemble_disk(context, storage)

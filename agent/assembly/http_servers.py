@@ -11,6 +11,7 @@ from trimast.agent.runtime.gpu_monitor import GpuWatch
 from trimast.agent.sandbox.output_routes import Run, wait_for_recovery
 from trimast.agent.server.node_routes import NodeRoutes
 from trimast.agent.server.routes import add_routes, may_exec
+from trimast.agent.server.volume_routes import VolumeHandler
 from trimast.model.agent_link import ExpectedResult, ResultsDamaged
 from trimast.model.jobs.info import InstanceId
 from trimast.net.server.http_server import HttpServer, add_recent_log_route, new_application
@@ -58,6 +59,7 @@ class HttpServers:
             executors=execution.executors,
             submit=context.submit,
         )
+        VolumeHandler(context.state, execution.volumes, context.link.find_volume).mount(app)
         # Executors and nodes do not speak TLS. They have tokens, and only they reach loopback.
         local_app = app if identity is None else new_application()
         executor_api.mount(local_app)

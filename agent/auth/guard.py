@@ -147,7 +147,7 @@ AGENT_ROUTES: Final = Routes(
         ),  # `NodeRoutes` checks the key of the attempt.
         (f"{AGENT_BACKUP_PATH}/[^/]+", "PUT", Verb.ADMIN),  # Its handler admits only masters.
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
-        ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
+        ("/(sandbox|jobs|files|volumes)/.*", "", Verb.LOGS),
         ("/(exec|attach|stdin|forward)/.*", "", Verb.EXEC),
         # Calls that read files or run commands are checked by their handlers.
         ("/api/v1(/.*)?", "", Verb.VIEW),

@@ -64,6 +64,8 @@ class RequestOwners:
         handler omits the launches that the user may not read.
         """
         names = request.match_info
+        if "volume" in names:  # Its handler finds only the volumes of this owner.
+            return Owner(request.query.get("owner", ""))
         if "task_id" in names:
             if request.path.startswith("/sandbox/") and "file" not in names:
                 return None

@@ -134,6 +134,7 @@ class LauncherContainerizer:
         checkpoints: CheckpointDownloader | None = None,
         await_gang: AwaitGang = never_wait,
         follow: Follow = lambda _uses: None,
+        logs: Path | None = None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -176,6 +177,7 @@ class LauncherContainerizer:
             can_mount=lambda: self.link.can_mount,
             can_mount_sandbox=lambda: self.link.can_mount_sandbox,
             local_address=lambda: self.local_address,
+            logs=logs,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )

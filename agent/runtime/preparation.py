@@ -3,6 +3,7 @@
 import os
 import pwd
 import resource
+import stat
 import threading
 from collections.abc import Callable
 from functools import lru_cache
@@ -43,6 +44,7 @@ from trimast.agent.runtime.secrets import TaskSecrets, has_secrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.contents import TMP, is_in_cache, record_outputs
+from trimast.agent.sandbox.log_links import link_logs
 from trimast.agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.accounts import ACCOUNT_VARIABLE
@@ -61,6 +63,7 @@ log = structlog.get_logger()
 _START_BYTES_MAX: Final = MESSAGE_BYTES_MAX // 8
 """Limit for a command with its environment. In JSON, each byte may become six."""
 _TMP: Final = ("/tmp", "/var/tmp")
+RUNTIME_VARIABLE: Final = "XDG_RUNTIME_DIR"
 
 
 class ContainerSpec(Value):
@@ -113,6 +116,7 @@ class LaunchPreparer:
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
         can_mount_sandbox: Returns whether the launcher can mount a sandbox at a fixed path.
         local_address: Returns the `HOST:PORT` at which tasks reach this agent without TLS.
+        logs: The directory of `link_logs`, or None for no links.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -132,8 +136,10 @@ class LaunchPreparer:
         can_mount: Callable[[], bool] = lambda: False,
         can_mount_sandbox: Callable[[], bool] = lambda: False,
         local_address: Callable[[], str] = lambda: "",
+        logs: Path | None = None,
     ) -> None:
         self._local_address = local_address
+        self._logs = logs
         self._can_mount = can_mount
         self._can_mount_sandbox = can_mount_sandbox
         self._admit = admit
@@ -186,6 +192,8 @@ class LaunchPreparer:
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
         for name in ("stdout", "stderr"):
             _create_file(f"{sandbox}/{name}", user)
+        if self._logs is not None:
+            link_logs(self._logs, order, sandbox)
         image_chooses_user = runs_as_image_user(order) or (
             has_allocated_uid and image_uids is not None
         )
@@ -302,6 +310,11 @@ class LaunchPreparer:
                 # Below /tmp, the mount would hide the sandbox from its task.
                 own_tmp = "" if self._is_below_tmp else _make_tmp(sandbox, user)
                 start = replace(start, own_tmp=own_tmp, passwd=passwd)
+            if order.key.framework_id == JOBS and RUNTIME_VARIABLE not in variables:
+                # HOME is too long for the path of a Unix socket.
+                has_own_tmp = bool(start.own_tmp) and self._can_mount()
+                if directory := "/tmp" if has_own_tmp else _make_runtime_directory(user):
+                    start = replace(start, environment=variables | {RUNTIME_VARIABLE: directory})
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
@@ -487,6 +500,21 @@ def _make_tmp(sandbox: Path, user: User) -> str:
     directory.mkdir(PRIVATE)
     os.chown(directory, user.uid, user.gid)
     return str(directory)
+
+
+def _make_runtime_directory(user: User | None) -> str:
+    """Return a private directory with a short path for a user's tasks, or "" if it is taken."""
+    uid, gid = _ids_of(user)
+    directory = f"/tmp/trimast-run-{uid}"
+    try:
+        if not os.path.lexists(directory):
+            with access_as(uid, gid):
+                os.makedirs(directory, PRIVATE, exist_ok=True)
+        info = os.lstat(directory)
+    except OSError:
+        return ""
+    is_private = info.st_uid == uid and info.st_mode == stat.S_IFDIR | PRIVATE
+    return directory if is_private else ""
 
 
 def _create_file(path: str, user: User | None) -> str:

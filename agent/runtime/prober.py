@@ -202,7 +202,7 @@ async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecPro
     variables = environment(as_task, directory, user)
     inherited = (*GPU_VARIABLES, secrets.DIRECTORY, *order.secret_variables)
     if order.key.framework_id == JOBS:
-        inherited = (*inherited, CACHE_VARIABLE, "HOME")
+        inherited = (*inherited, CACHE_VARIABLE, "HOME", "XDG_RUNTIME_DIR")
         if activation := read_activation(directory):
             variables = activation.apply(variables)
     process = await exec_processes.start(

@@ -36,6 +36,7 @@ from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName, LaunchId
 from trimast.model.jobs.checkpoints import ROUND_WAIT_S, CheckpointId, RoundReport
 from trimast.model.jobs.results import InputRead
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.net.client.leader_search import QUERY_TIMEOUT_S
 from trimast.net.grpc.failover import Heartbeats
 from trimast.net.grpc.leader_finder import LeaderFinder, NoLeader
@@ -273,6 +274,17 @@ class MasterLink:
         if not reply.is_allowed:
             return None
         return reply.owner
+
+    async def find_volume(self, agent_id: AgentId, key: VolumeKey) -> str | None:
+        """Return the id of a volume of this agent, "" for none, or None without a leader."""
+        if self._invitation is None or not self._is_welcomed:
+            return None
+        request = agent_link_pb2.FindVolumeRequest(
+            agent_id=agent_id, owner=key.owner, name=key.name, number=key.number
+        )
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+        reply = await _await_reply(stub.FindVolume(request, timeout=REQUEST_TIMEOUT_S))
+        return None if reply is None else reply.persistence_id
 
     async def say_goodbye(self) -> None:
         """Tell the leader that the tasks keep running, and wait until it has closed the link."""

@@ -55,6 +55,10 @@ class WorkDir:
         return self.path / "checkpoints"
 
     @property
+    def logs(self) -> Path:
+        return self.path / "logs"
+
+    @property
     def sandboxes(self) -> Path:
         return self.path / "slaves"
 

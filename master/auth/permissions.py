@@ -31,6 +31,7 @@ FOR_AGENTS: Final = frozenset(
         "/trimast.v1.RunningJobs/AuthorizeInput",
         "/trimast.v1.RunningJobs/AwaitGang",
         "/trimast.v1.RunningJobs/FindCheckpoints",
+        "/trimast.v1.RunningJobs/FindVolume",
         "/trimast.v1.RunningJobs/JoinRound",
         "/trimast.v1.RunningJobs/RenewLease",
     }

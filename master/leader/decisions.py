@@ -101,7 +101,11 @@ from trimast.master.registry.job_commands.submission import (
     SubmitJob,
 )
 from trimast.master.registry.job_commands.time_limits import ChangeTimeLimit
-from trimast.master.registry.job_commands.volume_commands import AdoptVolumes, DeleteVolume
+from trimast.master.registry.job_commands.volume_commands import (
+    AdoptVolumes,
+    AgeVolumes,
+    DeleteVolume,
+)
 from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.teams import choose_owner
 from trimast.master.registry.outcome import Outcome
@@ -269,7 +273,7 @@ def on_command_decided(
         case RecordProgress() as command:
             update_jobs(state.jobs, (command.job,), now_ms)
             return []
-        case DeleteVolume() | AdoptVolumes() as command:
+        case DeleteVolume() | AdoptVolumes() | AgeVolumes() as command:
             stopped = _tasks_of(outcome)
             effects = kill_tasks(state, stopped)
             effects += on_volumes_changed(state.jobs, command.agent_id, now_ms)

@@ -647,6 +647,8 @@ class JobVolume(Value):
         path: Where its last task has mounted it; see `VolumeClaim`.
         last_user, last_fence: The last task that has got it, which holds it until it terminates.
         has_data: Whether a task has run with it. From then on, its agent must not create it.
+        is_given_up: It was deleted while its agent was away, and is kept under another name.
+        expires_ms: The cluster time at which such a volume goes, or None while its agent is away.
     """
 
     key: VolumeKey
@@ -658,6 +660,8 @@ class JobVolume(Value):
     last_user: InstanceId | None = None
     last_fence: int = 0
     has_data: bool = False
+    is_given_up: bool = False
+    expires_ms: int | None = None
 
 
 class SecretKey(Value):

@@ -24,6 +24,7 @@ from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.checkpoints import CheckpointNeed
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.results import InputRead
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.releases import FeatureGate
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc
@@ -123,6 +124,19 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"task_id: {error}")
         may_start = await self._gangs.wait(leader.state.registry, agent_id, member)
         return pb.AwaitGangReply(may_start=may_start)
+
+    async def FindVolume(  # noqa: N802 - gRPC's name
+        self, request: pb.FindVolumeRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.FindVolumeReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        if not await self._leader_check.is_confirmed():  # A deposed leader may miss a handover.
+            await self._leader_check.redirect(context)
+        key = VolumeKey(request.owner, request.name, request.number)
+        volume = leader.state.registry.job_volumes.get(key)
+        if volume is None or volume.agent_id != agent_id:
+            return pb.FindVolumeReply()
+        return pb.FindVolumeReply(persistence_id=volume.held.persistence_id)
 
     async def RenewLease(  # noqa: N802 - gRPC's name
         self, request: pb.RenewLeaseRequest, context: grpc.aio.ServicerContext[Any, Any]

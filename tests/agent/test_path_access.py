@@ -68,6 +68,7 @@ REVIEWED: Final = {
     """,
     "It runs as the user of the task.": """
         launcher/relay environments/compile_bytecode environments/install_conda
+        runtime/preparation:_make_runtime_directory
     """,
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform

@@ -196,9 +196,13 @@ class JobApi:
         part: AttemptFilePart = self.api.get(route, attempt=attempt, path=path)
         return part["text"]
 
-    def locations(self, name: str, start: int, number: int | None) -> OutputLocations:
+    def locations(
+        self, name: str, start: int, number: int | None, *, previous: bool = False
+    ) -> OutputLocations:
         """Return the `OutputLocations` of the instances from `start` on, or of one instance."""
-        page: OutputLocations = self.api.get(f"{_path(name)}/outputs", start=start, instance=number)
+        page: OutputLocations = self.api.get(
+            f"{_path(name)}/outputs", start=start, instance=number, previous=previous or None
+        )
         return page
 
     def outcomes(self, name: str, numbers: range) -> Iterator[InstanceOutcome]:

@@ -339,8 +339,9 @@ class JobFields(_CommonFields, total=False):
     cron: str | CronFields | None
     """Schedule of a cron job, as a string or as a mapping. Example: `"@daily"`."""
     replace: bool | None
-    """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
-    Default: `false`."""
+    """Take `name` from your earlier job, which continues and keeps its results. `NAME~1` is the
+    first job that had the name, `NAME~2` the second, and `NAME` always the latest. Default:
+    `false`."""
     every_agent: bool | None
     """Run one instance of a service on every agent that meets its requirements. Default:
     `false`."""
@@ -371,5 +372,6 @@ class DaskFields(_CommonFields, total=False):
     """Maximum number of retries of a failed instance, or `always`. Range: 0 to 1000. Default: `0`;
     with `service`: `always`."""
     replace: bool | None
-    """Take `name` from your earlier job, which continues and keeps its results as `NAME~N`.
-    Default: `false`."""
+    """Take `name` from your earlier job, which continues and keeps its results. `NAME~1` is the
+    first job that had the name, `NAME~2` the second, and `NAME` always the latest. Default:
+    `false`."""

@@ -111,17 +111,23 @@ class JobLocations:
         return gaps
 
 
-def locate(client: JobApi, name: str, number: int | None = None, start: int = 0) -> JobLocations:
+def locate(
+    client: JobApi, name: str, number: int | None = None, start: int = 0, *, previous: bool = False
+) -> JobLocations:
     """Return the locations of one instance, or of all from `start` on.
+
+    Args:
+        name: A cron job stands for its last finished run.
+        previous: Locate the last failed attempts that have not decided their instances.
 
     Raises:
         ResultsMissing: The job was replaced by another of the same name meanwhile.
     """
-    page = client.locations(name, start, number)
+    page = client.locations(name, start, number, previous=previous)
     job = page["job"]
     rows = page["locations"]
     while page["next"] is not None:
-        page = client.locations(job["name"], page["next"], None)
+        page = client.locations(job["name"], page["next"], None, previous=previous)
         require_same_job(job, page["job"])
         rows += page["locations"]
     locations = [
@@ -144,7 +150,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
         )
         for row in rows
     ]
-    if number is None and page["end"] < job["count"]:
+    if number is None and page["end"] < job["count"] and not previous:
         state = "waiting" if job["ended_at_ms"] is None else "cancelled"
         locations.append(Location(state, range(page["end"], job["count"])))
     return JobLocations(job, locations)

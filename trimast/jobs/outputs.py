@@ -9,12 +9,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from fnmatch import fnmatchcase
+from io import BytesIO
 from pathlib import Path
 from typing import Final
 
 from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.destination import Destination, Origin, find_origins
-from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
+from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, locate, require_same_job
 from trimast.jobs.staging import Staging
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
@@ -23,7 +24,7 @@ from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import HiddenByCache
-from trimast.output.protocol import Attempts, FileHeader, FileQuery
+from trimast.output.protocol import WHOLE, Attempts, FileHeader, FileQuery, FileRange
 from trimast.output.reader import OtherHolder, Reader
 from trimast.output.result_table import column_of_parameter
 from trimast.output.spreadsheet import write_csv
@@ -32,6 +33,7 @@ from trimast.output.stored_job import StoredJob, wait_for_cache
 PARALLEL_AGENTS_MAX: Final = 16
 ITEMS_FILE: Final = "instances.csv"
 TIMEOUT_S: Final = 30.0
+LINE_BYTES_GUESS: Final = 256
 
 Consumer = Callable[[Location, FileHeader, Iterator[bytes]], None]
 """Receives a file and its contents, from several threads. A file may come again; see `Reader`."""
@@ -72,7 +74,12 @@ def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = No
 
 
 def read_files(
-    found: JobLocations, pattern: str, consume: Consumer, *, is_listing: bool = False
+    found: JobLocations,
+    pattern: str,
+    consume: Consumer,
+    *,
+    is_listing: bool = False,
+    part: FileRange = WHOLE,
 ) -> Gaps:
     """Pass the matching files of all attempts that have started to `consume`.
 
@@ -83,7 +90,7 @@ def read_files(
         pattern: Such as `*.npy`; `*` also matches `/`.
         is_listing: Leave out the contents.
     """
-    query = FileQuery(pattern, is_listing=is_listing)
+    query = FileQuery(pattern, part, is_listing=is_listing)
     gaps, hidden = _read_once(found, query, consume)
     waits = 0
     # Only the calling thread sleeps, so that Ctrl-C ends the wait.
@@ -167,6 +174,33 @@ def collect_with[T](
         contents = {n: keep(()) for location in unstarted for n in location.numbers} | contents
         gaps.add([n for n in done if n not in contents and n not in broken], f"it deleted {path}")
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
+
+
+def collect_last_lines[T](
+    keep: Callable[[Iterable[bytes]], T], found: JobLocations, stream: str, count: int
+) -> tuple[dict[int, T], Gaps]:
+    """Like `collect_with`, but with only the last lines of stdout or stderr."""
+    contents: dict[int, T] = {}
+    gaps = Gaps()
+    part = FileRange(None, (count + 1) * LINE_BYTES_GUESS)
+    too_short: set[int] = set()
+
+    def consume(_location: Location, file: FileHeader, chunks: Iterator[bytes]) -> None:
+        lines = BytesIO(b"".join(chunks)).readlines()
+        if len(lines) <= count and file.size > part.length:
+            too_short.add(file.number)
+        else:
+            contents[file.number] = keep(lines[max(0, len(lines) - count) :])
+
+    while found.locations:
+        new_gaps = read_files(found, stream, consume, part=part)
+        new_gaps.by_reason.pop(TRUNCATED, None)
+        new_gaps.truncated.clear()
+        gaps.merge(new_gaps)
+        found = found.only(too_short)
+        too_short.clear()
+        part = FileRange(None, part.length * 16)
+    return {number: contents[number] for number in sorted(contents.keys() - gaps.by_number)}, gaps
 
 
 def list_hidden_files(found: JobLocations) -> list[str]:

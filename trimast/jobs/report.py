@@ -15,6 +15,7 @@ from trimast.net.client.responses import (
     JobRow,
     Straggler,
     Timing,
+    VersionRow,
 )
 
 _ITEM_CHARS_SHOWN: Final = 200
@@ -120,6 +121,19 @@ def describe_failures(name: str, report: JobReport, *, with_retried: bool = True
             yield describe_group(name, group)
     if omitted := report.get("failure_group_count", len(groups)) - len(groups):
         yield f"and {pluralize(omitted, 'more group')}; see: trimast job attempts {name}"
+
+
+def describe_version_failures(version: VersionRow) -> Iterator[str]:
+    """Yield the number of failures of a service's version, and the causes of the last ones."""
+    if not version["failure_count"]:
+        return
+    yield f"{pluralize(version['failure_count'], 'attempt')} of version {version['version']} failed"
+    task_ids = {
+        ": ".join(filter(None, (row["message"], row["last_error_line"]))): row["task_id"]
+        for row in version["failures"]
+    }
+    for cause, task_id in task_ids.items():
+        yield f"{cause} (see: trimast task logs {task_id})"
 
 
 def validate_all_attempts(rows: Sequence[AttemptRow]) -> str | None:

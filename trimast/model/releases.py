@@ -98,6 +98,8 @@ class FeatureGate:
     ADOPT_RETURNING_ATTEMPTS: Final = _RELEASE_3_0
     REPEAT_STARTING: Final = _RELEASE_3_0
     USED_SERVICES: Final = _RELEASE_3_0
+    KEEP_GIVEN_UP_VOLUMES: Final = _RELEASE_3_0
+    VOLUMES_OF_OTHER_INSTANCES: Final = _RELEASE_3_0
     VOLUME_CREATORS: Final = _RELEASE_3_0
     RECORD_DROPPED_NOTIFICATIONS: Final = _RELEASE_3_0
 
@@ -115,6 +117,7 @@ CAPABILITIES: Final = {
 ADDED_RESPONSE_KEYS: Final = {
     "AgentDetails": {"copy_delay", "excluded_jobs"},
     "ClusterSummary": {"dropped_notifications"},
+    "JobVolumeRow": {"expires_at_ms", "is_given_up"},
     "LoginFlows": {"authorization_url"},
     "Problem": {"code", "count", "is_total", "labels"},
     "TaskUsage": {"gpus"},

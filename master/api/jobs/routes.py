@@ -67,6 +67,7 @@ from trimast.master.views.jobs.attempts import (
     attempt_rows,
     deciding_attempt,
     locate_outputs,
+    locate_previous,
 )
 from trimast.master.views.jobs.definition import warn_about_kept_image, warn_about_unpinned_image
 from trimast.master.views.jobs.details import JobDetails, brief_details, job_details
@@ -78,7 +79,7 @@ from trimast.model.access import Verb, team_of
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.names import KEY_MARK, name_of
+from trimast.model.jobs.names import KEY_MARK, name_of, spell_key
 from trimast.model.jobs.notes import list_notes, note_long_grace
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.rules import find_defaults, validate_job_rules
@@ -315,20 +316,29 @@ class JobRoutes:
 
     @route("GET", "/v1/jobs/{name}/outputs", Verb.VIEW)
     async def locate_job_outputs(
-        self, call: Call, name: str, *, start: Count = 0, instance: Count | None = None
+        self,
+        call: Call,
+        name: str,
+        *,
+        start: Count = 0,
+        instance: Count | None = None,
+        previous: bool = False,
     ) -> OutputLocations:
         """Return which attempt of each instance counts, and which agent has its output.
 
         Args:
-            name: The name of the job, or `last`.
+            name: The name of the job, or `last`. A cron job stands for its last finished run.
             start: The first of up to 5,000 instances.
             instance: Only the instance with this number.
+            previous: Locate instead the last attempt of each instance that has failed without
+                deciding it, with the state `failed`.
         """
-        job = find_with_attempts(call, name)
+        job = find_with_attempts(call, _choose_run(call, name))
         numbers = _numbers_of(job, instance)
         start = min(max(start, numbers.start), numbers.stop)
         end = min(start + LOCATED_MAX, numbers.stop)
-        locations = locate_outputs(call.registry, job, start, end)
+        locate = locate_previous if previous else locate_outputs
+        locations = locate(call.registry, job, start, end)
         following = end if end < numbers.stop else None
         refusal = current_principal().validate_permission(Verb.LOGS, job.owner) or ""
         return OutputLocations(
@@ -598,6 +608,16 @@ def refresh_job(call: Call, job: JobRecord) -> JobRecord:
     if current is None or current.index != job.index:
         raise ApiError(404, f"{job.info.name} was forgotten meanwhile")
     return current
+
+
+def _choose_run(call: Call, name: str) -> str:
+    """Return the last finished run of a cron job, or else the name itself."""
+    schedule = find_job(call, name).schedule
+    runs = () if schedule is None else (*schedule.past_runs, *schedule.runs)
+    for run in filter(None, map(call.registry.jobs.find, reversed(runs))):
+        if run.ended_at_ms is not None and run.next:
+            return spell_key(run.info.name)
+    return name
 
 
 def find_with_attempts(call: Call, name: str) -> JobRecord:

@@ -23,6 +23,7 @@ from trimast.master.leader.liveness.states import Move
 from trimast.master.leader.liveness.traffic import Challenge
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.cluster.agents import RecordAgentCopy
+from trimast.master.registry.jobs.volumes import has_wanted_volumes
 from trimast.master.registry.records import AgentRecord
 from trimast.model.addresses import join_host_port
 from trimast.model.agent import AgentInfo
@@ -189,7 +190,7 @@ def _decide(
     if record is None or record.incarnation.id == hello.incarnation.id:  # There is no rival.
         return on_agent_connected(state, hello, now_ms)
     is_vacant = _is_vacant(state, record, now_ms)
-    has_volumes = any(state.registry.job_volumes_on(agent_id))
+    has_volumes = has_wanted_volumes(state.registry, agent_id)
     match judge_claim(record, hello, is_vacant=is_vacant, has_volumes=has_volumes):
         case Claim.GRANTED:
             return on_agent_connected(state, hello, now_ms)

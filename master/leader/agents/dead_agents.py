@@ -23,6 +23,7 @@ from trimast.master.registry.cluster.agents import (
     is_expired,
 )
 from trimast.master.registry.command import Command
+from trimast.master.registry.job_commands.volume_commands import AgeVolumes, list_aging_volumes
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.identity import IdentityKind
@@ -76,6 +77,8 @@ def _plan_round(state: AgentSessions, at_ms: ClusterMs) -> Iterator[AgentStep]:
     registry = state.registry
     for agent_id in list(registry.agents):
         yield from _forget_if_dead(state, agent_id, at_ms)
+        if agent_id in registry.volumes and list_aging_volumes(registry, agent_id, at_ms):
+            yield [AgeVolumes(agent_id)]
     yield from plan_replacements(state, at_ms)
     yield from _expire_keys(registry, at_ms)
     state.jobs.agent_index.prune_cursors(len(registry.jobs.records) - len(registry.jobs.finished))

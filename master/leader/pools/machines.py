@@ -31,6 +31,7 @@ from trimast.master.registry.cluster.pools import (
     is_in_use,
 )
 from trimast.master.registry.jobs.checkpoint_table import Holders
+from trimast.master.registry.jobs.volumes import has_wanted_volumes
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.records import AgentRecord
@@ -220,7 +221,7 @@ def _examine_agent(
     if reason := _explain_early_release(state, agent, now_ms):
         return _move(state, machine, Stage.RELEASING, reason, now_ms)
     if not agent.is_reachable:
-        if state.registry.job_volumes_on(machine.id):
+        if has_wanted_volumes(state.registry, machine.id):
             return []  # Its disk may be intact, and only a user gives data up.
         jobs = _find_losses(state, machine.id, now_ms)
         # It may only be partitioned, so it gets as much time to return as it had to arrive.

@@ -14,6 +14,7 @@ from trimast.master.registry.cluster.pools import admit_machine
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.job_commands.adoption import settle_deferred_kills
+from trimast.master.registry.jobs.volumes import has_wanted_volumes
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import (
     Absence,
@@ -368,7 +369,7 @@ class RemoveAgent(Command):
         if agent.state is AgentState.ACTIVE:
             detail = f"{agent_id} is not unreachable yet: stop it first, and wait until it is"
             return refused(RefusalReason.INVALID, detail)
-        if state.job_volumes_on(agent_id):
+        if has_wanted_volumes(state, agent_id):
             detail = (
                 f"{agent_id} has volumes of jobs; if their data is lost, first give it up: "
                 f"trimast volume delete --agent {agent_id}"
@@ -461,6 +462,8 @@ def _forget_oldest_unreachable(state: RegistryState) -> None:
 def delete_agent(state: RegistryState, agent_id: AgentId) -> None:
     """Delete the record of an agent without running tasks, with its reservations and volumes."""
     del state.agents[agent_id]
+    for volume in state.job_volumes_on(agent_id):  # These have been given up.
+        state.drop_job_volume(volume)
     for by_agent in (state.used, state.reserved, state.volumes):
         by_agent.pop(agent_id, None)
     state.jobs.set_survivors(agent_id, ())

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.access.auth import invalid, nothing
 from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.volumes import has_wanted_volumes
 from trimast.master.registry.outcome import APPLIED, Outcome
 from trimast.master.registry.pool_records import (
     MACHINE_ATTRIBUTE,
@@ -161,7 +162,7 @@ class MoveMachine(Command):
             return nothing(f"{name} is not {self.before}")
         if self.if_idle and (agent is None or agent.drain is None or is_in_use(state, name)):
             return nothing(f"{name} is not idle")
-        if stage is Stage.RELEASING and state.job_volumes_on(name):
+        if stage is Stage.RELEASING and has_wanted_volumes(state, name):
             return nothing(f"{name} has volumes of jobs")
         if self.is_failure:
             _record_failure(state, machine, self.reason, commit.clock_ms)

@@ -8,22 +8,28 @@ from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.job_commands.reports import StopInstances
 from trimast.master.registry.jobs.attempt_numbers import ATTEMPT_MS
 from trimast.master.registry.jobs.records import StopReason
-from trimast.master.registry.jobs.volumes import add_volume, find_writer
+from trimast.master.registry.jobs.volumes import add_volume, find_writer, is_away
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import JobVolume
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
-from trimast.model.jobs.volumes import VolumeKey, parse_volume_id
+from trimast.model.jobs.volumes import HOST_SUFFIX, VolumeKey, parse_volume_id
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import FeatureGate
 
 ADOPTED_MAX: Final = 2_000
 """An agent with this many volumes can add no more by reporting them."""
 ADOPTION_MS: Final = 24 * 3_600_000
 """For how long after a restore or a recovery a reported volume gets its original name."""
+KEPT_MS: Final = 7 * 24 * 3_600_000
+"""For how long after the return of its agent a volume that was given up is kept."""
 
 
 class DeleteVolume(Command):
     """Gives up a volume at once. Its agent deletes the data when it is connected.
+
+    While the agent is away, nobody can check what that would lose. So the volume only gets another
+    name, until it expires or is deleted again.
 
     Attributes:
         fence: That of its creation, so that a repeated request spares a successor.
@@ -44,11 +50,11 @@ class DeleteVolume(Command):
                 f" or wait until {self.agent_id} is marked unreachable if it is dead"
             )
             return refused(RefusalReason.INVALID, detail)
-        state.drop_job_volume(volume)
-        state.volumes[self.agent_id] = tuple(
-            replace(record, is_doomed=record.is_doomed or record.volume == volume.held)
-            for record in state.volumes[self.agent_id]
-        )
+        may_have_data = volume.has_data or writer is not None
+        if may_have_data and _is_kept(state, volume):
+            _set_aside(state, volume)
+        else:
+            _doom(state, volume)
         if writer is None or not state.is_awaited(writer):
             return APPLIED
         # The attempt must not continue without its data if the machine returns.
@@ -61,6 +67,63 @@ class DeleteVolume(Command):
 
     def __str__(self) -> str:
         return f"delete {self.key} of {self.key.owner or 'nobody'} on agent {self.agent_id}"
+
+
+def _is_kept(state: RegistryState, volume: JobVolume) -> bool:
+    if volume.is_given_up or volume.key.name.endswith(HOST_SUFFIX):
+        return False
+    return is_away(state, volume.agent_id) and state.follows(FeatureGate.KEEP_GIVEN_UP_VOLUMES)
+
+
+def _set_aside(state: RegistryState, volume: JobVolume) -> None:
+    """Free the name and the quota of a volume for its successor."""
+    key = volume.key
+    while key in state.job_volumes:
+        key = replace(key, name=f"{key.name}-{volume.held.fence}")
+    state.drop_job_volume(volume)
+    state.put_job_volume(replace(volume, key=key, size_mib=0, path="", is_given_up=True))
+
+
+def _doom(state: RegistryState, volume: JobVolume) -> None:
+    state.drop_job_volume(volume)
+    state.volumes[volume.agent_id] = tuple(
+        replace(record, is_doomed=record.is_doomed or record.volume == volume.held)
+        for record in state.volumes[volume.agent_id]
+    )
+
+
+class AgeVolumes(Command):
+    """Starts, interrupts or ends the week for which an agent keeps its given-up volumes."""
+
+    SINCE = FeatureGate.KEEP_GIVEN_UP_VOLUMES
+
+    agent_id: AgentId
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        for volume in list_aging_volumes(state, self.agent_id, commit.clock_ms):
+            if is_away(state, self.agent_id):
+                state.put_job_volume(replace(volume, expires_ms=None))
+            elif volume.expires_ms is None:
+                state.put_job_volume(replace(volume, expires_ms=commit.clock_ms + KEPT_MS))
+            else:
+                _doom(state, volume)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"age the given-up volumes of agent {self.agent_id}"
+
+
+def list_aging_volumes(state: RegistryState, agent_id: AgentId, clock_ms: int) -> list[JobVolume]:
+    """Return the volumes that `AgeVolumes` would change."""
+
+    def is_due(volume: JobVolume) -> bool:
+        if is_away(state, agent_id):
+            # The week begins again after a machine has been lost again, but not after a restart.
+            return volume.expires_ms is not None and not state.agents[agent_id].is_reachable
+        return volume.expires_ms is None or volume.expires_ms <= clock_ms
+
+    volumes = state.job_volumes_on(agent_id)
+    return [volume for volume in volumes if volume.is_given_up and is_due(volume)]
 
 
 class AdoptVolumes(Command):

@@ -168,6 +168,12 @@ class Attempt(Value):
         return not self.is_success and BLAME[self.reason] is not Blame.REQUEST
 
     @property
+    def has_own_failure(self) -> bool:
+        """Whether its program has run and failed, so that its output may say why."""
+        has_run = self.reason is not EndReason.NEVER_STARTED and not self.is_stopped_before_start
+        return has_run and not self.is_success and BLAME[self.reason] is Blame.TASK
+
+    @property
     def is_rejected_for_disk(self) -> bool:
         """Whether its agent has rejected it for a full disk or for a disk limit."""
         if self.reason is not EndReason.LOST:

@@ -14,7 +14,6 @@ from trimast.model.agent import VolumeRecord
 from trimast.model.framework import ancestor_roles
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
-from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.task_lifecycle import TaskState
 
 VOLUMES_PER_USER_MAX: Final = 100
@@ -52,7 +51,7 @@ def find_needs(state: RegistryState, job: JobInfo, number: int) -> VolumeNeeds:
     disk_mib = sum(claim.size_mib for claim in job.run.claims)
     quota_mib = disk_mib
     for claim in job.run.claims:
-        volume = state.job_volumes.get(VolumeKey(owner, claim.name, number))
+        volume = state.job_volumes.get(claim.key_for(owner, number))
         if volume is None:
             continue
         existing.append(volume)
@@ -85,6 +84,19 @@ def volumes_of_task(state: RegistryState, task: TaskRecord) -> list[JobVolume]:
         for volume in state.job_volumes_on(task.agent_id)
         if volume.last_fence == task.fence and volume.last_user == task.job_instance
     ]
+
+
+def is_away(state: RegistryState, agent_id: AgentId) -> bool:
+    agent = state.agents[agent_id]
+    return not agent.is_reachable or agent.absence is not None
+
+
+def has_wanted_volumes(state: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether volumes keep a machine in use. Given-up ones do so once it is back."""
+    return any(
+        not volume.is_given_up or state.agents[agent_id].is_reachable
+        for volume in state.job_volumes_on(agent_id)
+    )
 
 
 def count_storable(
@@ -135,7 +147,7 @@ def can_claim(state: RegistryState, job: JobInfo, number: int, agent_id: AgentId
 def claim_volumes(state: RegistryState, job: JobInfo, task: TaskRecord) -> None:
     """Give a new task its volumes, and create the missing ones. `can_claim` must hold."""
     for claim in job.run.claims:
-        key = VolumeKey(state.jobs.owner_of(job.name), claim.name, task.instance_id.number)
+        key = claim.key_for(state.jobs.owner_of(job.name), task.instance_id.number)
         if key not in state.job_volumes:
             add_volume(state, JobVolume(key, task.agent_id, key.held_since(task.fence)))
         volume = state.job_volumes[key]
@@ -146,6 +158,8 @@ def claim_volumes(state: RegistryState, job: JobInfo, task: TaskRecord) -> None:
             path=claim.path,
             last_user=task.instance_id,
             last_fence=task.fence,
+            is_given_up=False,
+            expires_ms=None,
         )
         state.put_job_volume(claimed)
 

@@ -1,6 +1,7 @@
 """Views of the attempts of a job: their records, and where their output is."""
 
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 from typing import Final
 
 from msgspec import Struct, field
@@ -292,6 +293,8 @@ def locate_outputs(
     groups: dict[_Group, list[int]] = {}
     for number in range(start, end):
         state = states.of(number)
+        if state == "cancelled" and job.info.policy.has_nodes and job.failed:
+            state = "failed"  # The failure of one node has stopped the others.
         if state == "running":
             agent_id = registry.task_of_instance(name, number).agent_id
             key: _Group = (state, Whereabouts(instances[number].attempt, agent_id, (agent_id,)))
@@ -300,6 +303,26 @@ def locate_outputs(
         else:
             continue
         groups.setdefault(key, []).append(number)
+    return [_location(registry, key, numbers) for key, numbers in groups.items()]
+
+
+def locate_previous(
+    registry: RegistryState, job: JobRecord, start: int, end: int
+) -> list[OutputLocation]:
+    """Return where the last failure of each instance is, unless that has decided the instance."""
+    records = registry.jobs.attempts.of(job.info.name)
+    states = InstanceStates(registry, job, start, end)
+    undecided = (number for number in range(start, end) if not states.is_decided(number))
+    attempts = (*records.earlier, *filter(None, map(records.latest, undecided)))
+    last: dict[int, Attempt] = {}
+    for attempt in sorted(attempts, key=attrgetter("attempt")):
+        if start <= attempt.number < end and attempt.has_own_failure:
+            last[attempt.number] = attempt
+    groups: dict[_Group, list[int]] = {}
+    for number, attempt in sorted(last.items()):
+        holders = (attempt.agent_id,)
+        where = Whereabouts(attempt.attempt, attempt.agent_id, holders, attempt.is_stored, True)
+        groups.setdefault(("failed", where), []).append(number)
     return [_location(registry, key, numbers) for key, numbers in groups.items()]
 
 

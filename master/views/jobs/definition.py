@@ -125,7 +125,11 @@ def _describe_update_limits(policy: JobPolicy) -> dict[str, Any]:
 
 def _describe_volumes(info: JobInfo) -> list[str]:
     claims = info.run.claims
-    described = [f"{claim.name}:{claim.path}:{claim.size_mib}M" for claim in claims if claim.path]
+    described: list[str] = []
+    for claim in claims:
+        name = claim.name if claim.number is None else f"{claim.name}#{claim.number}"
+        if claim.path:
+            described.append(f"{name}:{claim.path}:{claim.size_mib}M")
     container = info.run.template.container
     if container is None or container.image is None:
         return described

@@ -36,6 +36,8 @@ class JobVolumeRow(Struct, frozen=True):
         job: The job that has used it last, or "".
         task_id: The task that may be using it, or "".
         fence: Distinguishes it from earlier and later volumes of the same name.
+        is_given_up: Whether it was deleted while its agent was away, and has been renamed.
+        expires_at_ms: When such a volume is erased, or null if its week has not begun.
     """
 
     name: str
@@ -50,6 +52,8 @@ class JobVolumeRow(Struct, frozen=True):
     job: str
     task_id: str
     fence: int
+    is_given_up: bool = False
+    expires_at_ms: int | None = None
 
 
 def describe_volume(
@@ -58,6 +62,9 @@ def describe_volume(
     measured = disk_use_of(leader, volume.agent_id).find_volume(volume.held.persistence_id)
     writer = find_writer(registry, volume)
     agent = registry.agents.get(volume.agent_id)
+    expires_at_ms = None
+    if leader is not None and volume.expires_ms is not None:
+        expires_at_ms = leader.to_wall(volume.expires_ms)
     return JobVolumeRow(
         name=volume.key.name,
         instance=volume.key.number,
@@ -71,6 +78,8 @@ def describe_volume(
         job="" if volume.last_user is None else volume.last_user.job,
         task_id="" if writer is None else writer.info.task_id,
         fence=volume.held.fence,
+        is_given_up=volume.is_given_up,
+        expires_at_ms=expires_at_ms,
     )
 
 
@@ -114,10 +123,17 @@ def _explain_instance(
         command = f"trimast volume delete {names} --instance {number}"
         if len(needs.homes) == 1:
             command += f" --agent {homes}"
+        restores = (
+            f"to start from a dump instead: trimast volume restore {volume.key.name}"
+            f" --instance {number} --from JOB (see docs/tutorials/shop.md)"
+            for volume in needs.existing
+            if volume.path
+        )
         return [
             f"{name} waits for {homes}, which has its data",
             *_explain_moves(state, needs.homes),
             f"to give that data up and start empty: {command}",
+            *restores,
         ]
     if obstacle and homes:
         return [f"{name} has its data on {homes}, but {obstacle}"]

@@ -54,7 +54,8 @@ def _find_closed_agent(registry: RegistryState, job: JobRecord) -> str:
 def list_excluded_jobs(registry: RegistryState, agent_id: AgentId) -> list[JobRecord]:
     """Return the unfinished jobs that have a volume on an agent whose rules exclude them."""
     agent = registry.agents[agent_id]
-    users = (volume.last_user for volume in registry.job_volumes_on(agent_id))
+    volumes = registry.job_volumes_on(agent_id)
+    users = (volume.last_user for volume in volumes if not volume.is_given_up)
     names = dict.fromkeys(user.job for user in users if user is not None)
     jobs = filter(None, map(registry.jobs.records.get, names))
     return [job for job in jobs if job.ended_at_ms is None and not agent.admits(job.info)]

@@ -29,6 +29,55 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class FindVolumeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    owner: _builtins.str
+    """As in `trimast volume list`."""
+    name: _builtins.str
+    number: _builtins.int
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        name: _builtins.str = ...,
+        number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "name", b"name", "number", b"number", "owner", b"owner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindVolumeRequest: _TypeAlias = FindVolumeRequest  # noqa: Y015
+
+@_typing.final
+class FindVolumeReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PERSISTENCE_ID_FIELD_NUMBER: _builtins.int
+    persistence_id: _builtins.str
+    """Empty if the agent has no such volume."""
+    def __init__(
+        self,
+        *,
+        persistence_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["persistence_id", b"persistence_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindVolumeReply: _TypeAlias = FindVolumeReply  # noqa: Y015
+
+@_typing.final
 class AwaitGangRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

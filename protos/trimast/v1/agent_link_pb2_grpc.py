@@ -137,6 +137,11 @@ class RunningJobsStub:
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangReply.FromString,
                 _registered_method=True)
+        self.FindVolume = channel.unary_unary(
+                '/trimast.v1.RunningJobs/FindVolume',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindVolumeRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindVolumeReply.FromString,
+                _registered_method=True)
 
 
 class RunningJobsServicer:
@@ -184,6 +189,13 @@ class RunningJobsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindVolume(self, request, context):
+        """Finds a named volume of the agent, with the user who may read it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -216,6 +228,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.AwaitGang,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangReply.SerializeToString,
+            ),
+            'FindVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindVolume,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindVolumeRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindVolumeReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -380,6 +397,33 @@ class RunningJobs:
             '/trimast.v1.RunningJobs/AwaitGang',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AwaitGangReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/FindVolume',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindVolumeRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindVolumeReply.FromString,
             options,
             channel_credentials,
             insecure,

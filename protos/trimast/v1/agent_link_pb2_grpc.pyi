@@ -48,6 +48,8 @@ class RunningJobsStub:
     """Reports a step of copying a running checkpoint directory, and waits for the rest of the gang."""
     AwaitGang: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.AwaitGangRequest, _agent_link_pb2.AwaitGangReply]
     """Reports that a member of a gang is ready to start, and waits a while for the others."""
+    FindVolume: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.FindVolumeRequest, _agent_link_pb2.FindVolumeReply]
+    """Finds a named volume of the agent, with the user who may read it."""
 
 class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -97,5 +99,13 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.AwaitGangRequest, _abc.Awaitable[_agent_link_pb2.AwaitGangReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.AwaitGangReply]:
         """Reports that a member of a gang is ready to start, and waits a while for the others."""
+
+    @_abc_1.abstractmethod
+    def FindVolume(
+        self,
+        request: _agent_link_pb2.FindVolumeRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.FindVolumeRequest, _abc.Awaitable[_agent_link_pb2.FindVolumeReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.FindVolumeReply]:
+        """Finds a named volume of the agent, with the user who may read it."""
 
 def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

@@ -85,7 +85,10 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
 DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment", "provenance")
 OF_TEAMS: Final = ("shared",)
 """These fields have no effect on a cluster without users."""
-NOT_DRAWN: Final = ("replace", "notify", "notify_on", "begin", "every_agent", "nodes", "ntasks")
+NOT_DRAWN: Final = (
+    *("replace", "notify", "notify_on"),
+    *("begin", "every_agent", "nodes", "ntasks", "uses"),
+)
 """The first three do not affect placement. The oracles do not model the others, which have their
 own tests."""
 _WITH_ENVIRONMENT: Final = {

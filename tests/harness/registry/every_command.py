@@ -136,7 +136,11 @@ from trimast.master.registry.job_commands.submission import (
     SubmitJob,
 )
 from trimast.master.registry.job_commands.time_limits import ChangeTimeLimit
-from trimast.master.registry.job_commands.volume_commands import AdoptVolumes, DeleteVolume
+from trimast.master.registry.job_commands.volume_commands import (
+    AdoptVolumes,
+    AgeVolumes,
+    DeleteVolume,
+)
 from trimast.master.registry.jobs.outbox import Notification
 from trimast.master.registry.jobs.records import JobState, ReservedRoom, StopReason, Survivor
 from trimast.master.registry.jobs.secrets import DeleteSecret, SetSecret
@@ -373,6 +377,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     SignOn(PROVIDER, "subject", "ada", ("vision",), LoginRecord(b"key of ada"), b"sealed"),
     HandOverJobs("ann", "bob", (JOB,), uses_existing_secrets=True),
     AdoptVolumes(AGENT, ("data+0+7+ann",)),
+    AgeVolumes(AGENT),
     DeleteVolume(VolumeKey("ann", "data", 0), AGENT, 7),
     UpdateAgent(AGENT, AGENT_INFO, Incarnation("first", "machine"), is_stopping=True),
     RecordAgentCopy(AGENT, "10.0.0.2:5051"),

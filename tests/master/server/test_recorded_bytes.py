@@ -450,6 +450,8 @@ def test_old_records_change_only_by_their_migration(monkeypatch: pytest.MonkeyPa
 
 def without_later_fields(written: Any, read: Any) -> Any:
     """Return a decoded record without the empty fields that were appended to its classes."""
+    if isinstance(written, dict) and isinstance(read, dict):
+        return {key: without_later_fields(value, read.get(key)) for key, value in written.items()}
     if not isinstance(written, list) or not isinstance(read, list) or any(written[len(read) :]):
         return written
     return list(map(without_later_fields, written, read, strict=False))

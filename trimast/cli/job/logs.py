@@ -2,9 +2,10 @@
 
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from io import BytesIO
 from pathlib import Path
 from typing import Final, TextIO
 
@@ -27,6 +28,7 @@ from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, form
 from trimast.jobs.project import find_project_root
 from trimast.jobs.spool import Extents, Spool
 from trimast.model.jobs.items import JobItems, label_instance
+from trimast.model.jobs.names import name_of, name_without_run
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable
 from trimast.net.client.api_client import ABSENT_AGENT_STATES
@@ -34,7 +36,7 @@ from trimast.net.client.responses import AgentRow, JobDetails, JobRow
 from trimast.net.errors import ErrorReason, NotFound
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import ReadError
-from trimast.output.protocol import FileHeader
+from trimast.output.protocol import STREAMS, FileHeader
 from trimast.output.tail import Tail
 lazy from trimast.jobs.store_locations import locate_in_store
 
@@ -71,7 +73,7 @@ class _Source:
     client: JobApi | None
     store: str = ""
 
-    def locate(self, text: str) -> JobLocations:
+    def locate(self, text: str, *, previous: bool = False) -> JobLocations:
         """Return the locations of NAME or NAME.NUMBER."""
         name, number = parse_instance(text)
         if self.client is None:
@@ -79,12 +81,16 @@ class _Source:
             print_message(f"reading {found.job['results']}")
             return found
         try:
-            return locate(self.client, name, number).with_items(self.client)
+            found = locate(self.client, name, number, previous=previous).with_items(self.client)
         except NotFound as error:
             if error.subcode is not ErrorReason.JOB_UNKNOWN:
                 raise
             remedy = "to read an old job from its store, add --results URL"
             raise NotFound(f"{error}\n  {remedy}") from None
+        key = found.job["key"]
+        if name_of(key) != name_without_run(key) == name_of(name.rpartition("/")[2]):
+            print_message(f"reading the last finished run, {found.job['name']}")
+        return found
 
     def confirm(self, found: JobLocations) -> None:
         if self.client is not None:  # In a store, jobs with the same name never share a directory.
@@ -110,6 +116,12 @@ def _open_source(target: Target, store: str) -> Iterator[_Source]:
 @click.option("-f", "--follow", is_flag=True, help="Print new output until the job has finished.")
 @click.option("--stderr", "is_stderr", is_flag=True, help="Print only stderr, on stdout.")
 @click.option(
+    "-n", "--tail", type=click.IntRange(0), metavar="N", help="Begin at the last N lines of each."
+)
+@click.option(
+    "-p", "--previous", is_flag=True, help="Print the last failed attempt that was restarted."
+)
+@click.option(
     "--out",
     type=click.Path(path_type=Path, file_okay=False),
     help="Write the output to files in this directory.",
@@ -123,6 +135,8 @@ def logs(
     names: tuple[str, ...],
     follow: bool,
     is_stderr: bool,
+    tail: int | None,
+    previous: bool,
     out: Path | None,
     overwrites: bool,
     is_partial: bool,
@@ -135,22 +149,32 @@ def logs(
     For any other, it is what the latest attempt has written so far. If output is lost or cannot be
     reached, nothing is printed, and the command fails.
 
-    NAME can be `last`, and NAME.3 selects one instance. The error output goes to stderr. For a job
-    array, it is that of the failed instances, unless you pass --follow.
+    NAME can be `last`, and NAME.3 selects one instance. A cron job stands for its last finished
+    run. The error output goes to stderr.
     """
     if follow and out is not None:
         raise InvalidUsage("--follow and --out are mutually exclusive")
     if follow and store:
         raise InvalidUsage("--follow and --results are mutually exclusive")
+    if previous and (follow or store or out is not None):
+        raise InvalidUsage("--previous cannot be combined with --follow, --out or --results")
+    if tail is not None and out is not None:
+        raise InvalidUsage("--tail and --out are mutually exclusive")
     with _open_source(target, store) as source:
         for text in names:
-            if follow:
+            if previous:
+                found = source.locate(text, previous=True)
+                _print_previous(found, tail, is_stderr=is_stderr, is_partial=is_partial)
+            elif follow:
                 assert source.client is not None
                 name, number = parse_instance(text)
-                with closing(_Follower(source.client, number, is_stderr=is_stderr)) as follower:
+                if source.client.show(name, number)["job"]["is_cron"]:
+                    name = source.locate(name).job["name"]
+                follower = _Follower(source.client, number, tail, is_stderr=is_stderr)
+                with closing(follower):
                     found, gaps = follower.follow(name)
                 report_gaps(found, gaps, is_partial=is_partial)
-                if not (gaps or is_stderr):
+                if not (gaps or is_stderr) and tail is None:
                     _mark_if_read(source.client, found)
             else:
                 found = source.locate(text)
@@ -165,6 +189,7 @@ def logs(
                         found,
                         spool,
                         destination,
+                        tail=tail,
                         is_stderr=is_stderr,
                         is_partial=is_partial,
                     )
@@ -176,18 +201,13 @@ def _print_outputs(
     spool: Spool,
     out: Destination | None,
     *,
+    tail: int | None,
     is_stderr: bool,
     is_partial: bool,
 ) -> None:
     job = found.job
-    errors = dict[int, Extents]()
-    stream = "stderr" if is_stderr else "stdout"
-    contents, gaps = outputs.collect_with(spool.add, found, stream)
-    if not is_stderr and out is None:
-        is_single = sum(len(location.numbers) for location in found.locations) == 1
-        wanted = found if is_single else found.in_states("failed")
-        errors, stderr_gaps = outputs.collect_with(spool.add, wanted.only(contents), "stderr")
-        gaps.merge(stderr_gaps)
+    streams = _choose_streams(is_stderr=is_stderr, has_one_file=out is not None)
+    contents, gaps = _collect(found, spool, streams, tail)
     source.confirm(found)
     # The end of a long output is what the reader of a service or of a running job expects.
     undecided = found.undecided
@@ -197,13 +217,10 @@ def _print_outputs(
     if not is_partial:
         report_gaps(found, gaps, is_partial=False)
     if out is None:
-        printer = _Printer(job["name"], found.items)
-        for target, extents_of in ((sys.stdout, contents), (sys.stderr, errors)):
-            for number, extents in extents_of.items():
-                for chunk in spool.read(extents):
-                    printer.write(target, number, chunk)
+        _print_collected(found, spool, contents)
     else:
-        _write_outputs(found, {number: spool.read(each) for number, each in contents.items()}, out)
+        [extents_of] = contents
+        _write_outputs(found, {n: spool.read(extents) for n, extents in extents_of.items()}, out)
     print_caveats(found)
     if source.client is not None:
         _note_earlier_attempts(source.client, found)
@@ -214,8 +231,58 @@ def _print_outputs(
     elif undecided.truncated or (undecided and not job["is_service"]):
         print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
     report_gaps(found, gaps, is_partial=is_partial)
-    if source.client is not None and not (gaps or is_stderr):
+    if source.client is not None and not (gaps or is_stderr) and tail is None:
         _mark_if_read(source.client, found)
+
+
+def _print_previous(
+    found: JobLocations, tail: int | None, *, is_stderr: bool, is_partial: bool
+) -> None:
+    name = found.job["name"]
+    if not found.locations:
+        raise Failed(
+            f"no attempt of {name} has failed and been restarted; see: trimast logs {name}"
+        )
+    with closing(Spool()) as spool:
+        contents, gaps = _collect(found, spool, _choose_streams(is_stderr=is_stderr), tail)
+        _print_collected(found, spool, contents)
+    for location in found.locations[:FAILURES_SHOWN]:
+        print_message(f"this is attempt {location.attempt} of {format_instances(location.numbers)}")
+    if gaps.by_reason.pop(TRUNCATED, None):
+        print_message(f"the beginning of {format_instances(gaps.truncated)} is no longer kept")
+    gaps.lost.clear()  # No retry brings it back.
+    report_gaps(found, gaps, is_partial=is_partial)
+
+
+def _choose_streams(*, is_stderr: bool, has_one_file: bool = False) -> tuple[str, ...]:
+    if is_stderr:
+        return ("stderr",)
+    return ("stdout",) if has_one_file else STREAMS
+
+
+def _collect(
+    found: JobLocations, spool: Spool, streams: Sequence[str], tail: int | None
+) -> tuple[list[dict[int, Extents]], Gaps]:
+    """Return the contents of each stream by instance. An instance with a gap is not asked again."""
+    collected: list[dict[int, Extents]] = []
+    gaps = Gaps()
+    for stream in streams:
+        if tail is None:
+            contents, new_gaps = outputs.collect_with(spool.add, found, stream)
+        else:
+            contents, new_gaps = outputs.collect_last_lines(spool.add, found, stream, tail)
+        collected.append(contents)
+        gaps.merge(new_gaps)
+        found = found.only(contents)
+    return collected, gaps
+
+
+def _print_collected(found: JobLocations, spool: Spool, contents: list[dict[int, Extents]]) -> None:
+    printer = _Printer(found.job["name"], found.items, is_service=found.job["is_service"])
+    for target, extents_of in zip((sys.stdout, sys.stderr), contents, strict=False):
+        for number, extents in extents_of.items():
+            for chunk in spool.read(extents):
+                printer.write(target, number, chunk)
 
 
 def _mark_if_read(client: JobApi, found: JobLocations) -> None:
@@ -244,23 +311,40 @@ def _note_earlier_attempts(client: JobApi, found: JobLocations) -> None:
 
 @dataclass(slots=True)
 class _Printer:
-    """Prints output below the item of its instance. Headings go to stderr, to keep stdout exact."""
+    """Prints output below the item of its instance. Headings go to stderr, to keep stdout exact.
+
+    On a terminal, each line of a service begins with its instance.
+    """
 
     name: str
     items: JobItems
+    is_service: bool = False
     _number: int | None = None
+    _open_lines: dict[TextIO, int] = field(default_factory=dict)
 
     def write(self, stream: TextIO, number: int, data: bytes) -> None:
         if not data:
             return
         is_for_a_person = stream is sys.stderr or stream.isatty()
         has_heading = self.items.parameters or (self.items.items and is_for_a_person)
-        if has_heading and number != self._number:
+        if self.is_service and stream.isatty():
+            data = self._add_prefixes(stream, number, data)
+        elif has_heading and number != self._number:
             label = label_instance(self.name, number, self.items.describe(number))
             click.echo(f"==> {printable(label)} <==", err=True)
             self._number = number
         stream.buffer.write(data)
         stream.flush()
+
+    def _add_prefixes(self, stream: TextIO, number: int, data: bytes) -> bytes:
+        prefix = f"{self.name}.{number} | ".encode()
+        prefixed = b"".join(prefix + line for line in BytesIO(data))
+        unfinished = self._open_lines.pop(stream, None)
+        if not data.endswith(b"\n"):
+            self._open_lines[stream] = number
+        if unfinished == number:
+            return prefixed.removeprefix(prefix)
+        return prefixed if unfinished is None else b"\n" + prefixed
 
 
 @contextmanager
@@ -333,7 +417,11 @@ class _FollowedFile:
 class _Follower:
     """Prints the output of all attempts of a job, or of one instance, while it is written."""
 
-    def __init__(self, client: JobApi, number: int | None, *, is_stderr: bool) -> None:
+    def __init__(
+        self, client: JobApi, number: int | None, last_lines: int | None, *, is_stderr: bool
+    ) -> None:
+        self._last_lines = last_lines
+        self._is_tailed = last_lines is not None
         self._client = client
         self._number = number
         self._targets = {"stdout": sys.stdout, "stderr": sys.stderr}
@@ -360,7 +448,9 @@ class _Follower:
             if is_first and not has_started and not is_last:
                 print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
             if is_first:
-                self._printer = _Printer(job["name"], self._client.items(job["name"]))
+                self._printer = _Printer(
+                    job["name"], self._client.items(job["name"]), is_service=job["is_service"]
+                )
             is_first = False
             # An unreachable agent would delay the output of the others.
             asked = [
@@ -371,6 +461,7 @@ class _Follower:
             ]
             incomplete = [location for location in asked if location.numbers]
             gaps = self._print_new(JobLocations(job, incomplete))
+            self._last_lines = None  # The files that appear later are new as a whole.
             if gaps.is_refused:
                 return found, gaps
             decided = {n for location in asked if location.is_decided for n in location.numbers}
@@ -429,7 +520,10 @@ class _Follower:
         if tail is None:
             tail = _FollowedFile(file, location.agent_id, Tail(reader, file.path))
             is_data = file.path == "stdout" and not job["is_service"] and not sys.stdout.isatty()
-            tail.repeated = RepeatedOutput() if is_data else None
+            tail.repeated = RepeatedOutput() if is_data and not self._is_tailed else None
+            if self._last_lines is not None:
+                with suppress(ReadError):  # The first read reports it.
+                    tail.output.skip_to_last(self._last_lines)
             self._tails[file.number, file.path] = tail
         elif tail.output.reader.attempts != reader.attempts:
             self._finish_attempt(tail)

@@ -458,7 +458,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--replace",
         "replace",
-        "Take name from your earlier job, which continues and keeps its results as NAME~N.",
+        "Take name from your earlier job, which continues and keeps its results. NAME~1 is the "
+        "first job that had the name, NAME~2 the second, and NAME always the latest.",
         kind="flag",
     ),
     JobOption(

@@ -18,7 +18,12 @@ from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import JobFailed, ResultsMissing, list_caveats
 from trimast.jobs.failure_causes import FailureCause, classify_row, find_remedy
-from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
+from trimast.jobs.report import (
+    advise_retry,
+    describe_failures,
+    describe_time_left,
+    describe_version_failures,
+)
 from trimast.model.strings import printable
 from trimast.net.client.responses import Calls, JobDetails, JobRow
 from trimast.output.agent_client import ConnectionPool
@@ -114,7 +119,9 @@ class JobWatch:
                     explained_s = time.monotonic()
         except JobFailed as error:
             print_message(str(error))
-            for line in describe_failures(self._name, self._client.report(self._pinned_name)):
+            history = self._client.versions(self._pinned_name)["versions"]
+            tried = next((row for row in history if row["version"] == version), history[0])
+            for line in describe_version_failures(tried):
                 print_message(line)
             self._print_build_log()
             return 1

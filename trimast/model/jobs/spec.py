@@ -445,7 +445,8 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     replace: Annotated[
         bool,
         doc(
-            "Take `name` from your earlier job, which continues and keeps its results as `NAME~N`."
+            "Take `name` from your earlier job, which continues and keeps its results. `NAME~1` is"
+            " the first job that had the name, `NAME~2` the second, and `NAME` always the latest."
         ),
     ] = False
     every_agent: Annotated[

@@ -6,13 +6,12 @@ from typing import Final, NamedTuple
 
 from trimast.model.container import Volume
 from trimast.model.jobs.spec import JobSpec
-from trimast.model.jobs.volumes import VolumeClaim
+from trimast.model.jobs.volumes import HOST_SUFFIX, VolumeClaim
 from trimast.model.operation import validate_container_path
 from trimast.model.units import parse_size_mib
 
 DEFAULT_SIZE_MIB: Final = 1024
-_HOST_SUFFIX: Final = "@host"
-_NAME: Final = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
+_NAME: Final = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]{0,99}(#[0-9]{1,4})?")
 
 
 class ParsedVolumes(NamedTuple):
@@ -41,7 +40,7 @@ def parse_volumes(spec: JobSpec) -> ParsedVolumes:
     if len({claim.name for claim in claims}) < len(claims):
         raise ValueError("has the same named volume twice; give each path its own name")
     if has_local_data and spec.service and not (spec.gang or spec.every_agent):
-        claims.append(VolumeClaim(f"{spec.name}{_HOST_SUFFIX}"))
+        claims.append(VolumeClaim(f"{spec.name}{HOST_SUFFIX}"))
     return ParsedVolumes(tuple(paths), tuple(claims))
 
 
@@ -67,9 +66,13 @@ def _parse_named(spec: JobSpec, name: str, target: str, option: str) -> VolumeCl
     is_in_image = bool(spec.image) and target.startswith("/")
     if not is_in_image and (error := validate_container_path(target)):
         raise ValueError(f"outside an image, the path of {name} {error} (example: {name}:data)")
-    if option == "rw":
-        return VolumeClaim(name, target, DEFAULT_SIZE_MIB)
-    return VolumeClaim(name, target, round(parse_size_mib(option)))
+    size_mib = DEFAULT_SIZE_MIB if option == "rw" else round(parse_size_mib(option))
+    name, _, number = name.partition("#")
+    if not number:
+        return VolumeClaim(name, target, size_mib)
+    if spec.service or spec.count not in (None, 1) or spec.array or spec.items or spec.grid:
+        raise ValueError(f"only a batch job with one instance can take {name}#{number}")
+    return VolumeClaim(name, target, size_mib, int(number))
 
 
 def _parse_path(spec: JobSpec, source: str, target: str, option: str) -> Volume:

@@ -1,15 +1,19 @@
 """The volumes that jobs claim, and the names under which agents keep them."""
 
 import re
-from typing import Final
+from typing import Annotated, Final
 from urllib.parse import quote, unquote
 
 from trimast.model.agent import HeldVolume
 from trimast.model.ids import validate_id
+from trimast.model.jobs.additions import Since
+from trimast.model.releases import FeatureGate
 from trimast.model.value import Value
 
 VOLUME_ROLE: Final = "-jobs"
 """Agents keep the volumes of jobs under this name. No framework can have it as its role."""
+HOST_SUFFIX: Final = "@host"
+"""Ends the name of the claim that stands for the host paths of a service."""
 _ID: Final = re.compile("([A-Za-z0-9_.@-]{1,200})[+]([0-9]{1,9})[+]([0-9]{1,19})[+]([^+]{0,200})")
 _FENCE_MAX: Final = (1 << 63) - 1
 
@@ -20,11 +24,16 @@ class VolumeClaim(Value):
     Attributes:
         path: Where the instance finds a named volume. It is "" for the claim that stands for the
             writable host paths of a service, which only ties the instance to its machine.
+        number: The instance whose volume a job with a single instance takes, or None for its own.
     """
 
     name: str
     path: str = ""
     size_mib: int = 0
+    number: Annotated[int | None, Since(FeatureGate.VOLUMES_OF_OTHER_INSTANCES)] = None
+
+    def key_for(self, owner: str, number: int) -> VolumeKey:
+        return VolumeKey(owner, self.name, number if self.number is None else self.number)
 
 
 class VolumeKey(Value, order=True):

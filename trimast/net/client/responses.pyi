@@ -698,6 +698,8 @@ class JobVolumeRow(TypedDict):
     job: str
     task_id: str
     fence: int
+    is_given_up: NotRequired[bool]
+    expires_at_ms: NotRequired[int | None]
 
 # trimast.master.api.access.access_routes.KnownName
 class KnownName(TypedDict):

@@ -50,6 +50,11 @@ def test_the_command_deletes_only_free_volumes_after_a_confirmation(
         result = run(served, f"delete db --instance 0 --yes {option.format(first.agent_id)}")
         assert result.exit_code == exit_code
         assert "its data stays until the agent returns" in result.output
+        kept = f"db-{first.held.fence}"
+        assert f"trimast volume fetch {kept} --instance 0" in result.output
+        assert "given up" in run(served, "list").output
+        assert run(served, f"delete --yes --agent {first.agent_id} --instance 0").exit_code != 0
+        run(served, f"delete {kept} --yes")
         assert [key.number for key in served.core.registry.job_volumes] == [1]
 
 

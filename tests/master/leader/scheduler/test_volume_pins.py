@@ -60,7 +60,7 @@ def explain(cluster: JobCluster, name: str = WEB) -> str:
 
 
 def a_deletion(cluster: JobCluster) -> DeleteVolume:
-    [volume] = cluster.registry.job_volumes.values()
+    [volume] = [each for each in cluster.registry.job_volumes.values() if not each.is_given_up]
     return DeleteVolume(volume.key, volume.agent_id, volume.held.fence)
 
 
