@@ -64,6 +64,7 @@ from trimast.process.core_runner import CoreRunner
 from trimast.process.event_loop import LoopWatch
 from trimast.process.fair_threads import share_default_threads
 from trimast.process.fatal import abort_after_failure, make_failed_asserts_fatal
+from trimast.process.mounts import has_shared_mounts
 from trimast.process.readiness import SystemdNotify, write_ready_file
 
 log = structlog.get_logger()
@@ -399,6 +400,7 @@ class RunningAgent:
             starved_jobs=self._starvation.jobs,
             disk=self._execution.disk.report,
             setup_problems=tuple(filter(None, problems)),
+            has_shared_mounts=has_shared_mounts(),
         )
 
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:

@@ -44,6 +44,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         is_short_of_space=bool(state.disk_shortage),
         can_bridge=state.rules.can_bridge,
         can_be_node=state.rules.can_be_node,
+        has_shared_mounts=state.rules.has_shared_mounts,
         shares_account=state.rules.shares_account,
         served_users=state.rules.served_users,
         volume_roots=state.rules.volume_roots,

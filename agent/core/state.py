@@ -60,6 +60,7 @@ class AgentRules(Value):
     """True if the machine has GPUs, even if they belong to other agents."""
     can_bridge: bool = False
     can_be_node: bool = False
+    has_shared_mounts: bool = False
     volume_roots: tuple[str, ...] = ()
     job_volumes: tuple[str, ...] = ()
     """The ids of the named volumes that were on the disk when the agent started."""

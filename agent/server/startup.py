@@ -33,6 +33,7 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.process import clock
 from trimast.process.build import build_version
 from trimast.process.gpus import detect_gpus
+from trimast.process.mounts import has_shared_mounts
 from trimast.process.settings import derive_settings
 
 
@@ -108,6 +109,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not validate_bridge_support(),
         can_be_node=may_exec(config) and os.geteuid() == 0 and can_unshare(),
+        has_shared_mounts=has_shared_mounts(),
         volume_roots=tuple(map(os.path.normpath, config.volume_host_roots)),
         moved_from=config.moved_from,
         job_volumes=list_job_volumes(config.work_dir / VOLUMES),

@@ -351,6 +351,7 @@ class TaskRecord(Value):
         launched_at_ms, launch_skew_ms: The wall time of the launch, and its skew; see `clock.py`.
         completed_ms: The cluster time at which it became a tombstone, or 0 if that is unknown.
         gpu_slot: The slot of its share of a GPU, or 0; see `gpu_shares.py`.
+        has_shared_mounts: See `AgentAssignment`.
     """
 
     framework_id: FrameworkId
@@ -372,6 +373,7 @@ class TaskRecord(Value):
     launch_skew_ms: int = 0
     completed_ms: int = 0
     gpu_slot: int = 0
+    has_shared_mounts: bool = False
 
     @property
     def launched_clock_ms(self) -> ClusterMs:

@@ -356,6 +356,7 @@ class Hello(Value):
         health_error: See `Health`.
         shares_account: Whether it takes only the work of administrators and of `served_users`.
         can_be_node: Whether it can be one of the machines of a job with `nodes`.
+        has_shared_mounts: See `MachineReport`, which has the later changes.
     """
 
     link_id: LinkId
@@ -378,6 +379,7 @@ class Hello(Value):
     shares_account: bool = False
     served_users: tuple[str, ...] = ()
     can_be_node: bool = False
+    has_shared_mounts: bool = False
 
 
 class StopAnnounced(Value):
@@ -537,6 +539,7 @@ class MachineReport(Value):
         disk: Who uses its disk, or None if that is not known.
         setup_problems: Why some features may not work there. Each entry is a cause, a semicolon,
             and the remedy.
+        has_shared_mounts: Whether tasks can write to a network or FUSE mount there.
     """
 
     usage: MachineUsage | None = None
@@ -544,6 +547,7 @@ class MachineReport(Value):
     starved_jobs: tuple[StarvedJob, ...] = ()
     disk: DiskUse | None = None
     setup_problems: tuple[str, ...] = ()
+    has_shared_mounts: bool = False
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

@@ -27,8 +27,10 @@ def check_move(call: Call, job: JobRecord, name: str, number: int) -> None:
     instance = f"{name}.{number}"
     if error := validate_restart(call, job, name):
         raise ApiError(409, f"cannot move {instance}: {error}")
-    agent_id = call.registry.task_of_instance(job.info.name, number).agent_id
-    if writes_without_lease(job.info) and agent_id in call.leader.state.agents.outages:
+    task = call.registry.task_of_instance(job.info.name, number)
+    agent_id = task.agent_id
+    may_write = writes_without_lease(job.info, has_shared_mounts=task.has_shared_mounts)
+    if may_write and agent_id in call.leader.state.agents.outages:
         remedy = f"if its machine is gone, an operator runs: trimast agent remove {agent_id}"
         raise ApiError(409, f"{instance} may still write to its shared directory; {remedy}")
     if job.info.run.claims:

@@ -184,7 +184,7 @@ def find_replacement_ms(state: LeaderContext, task: TaskRecord) -> int | None:
     if can_await_successor(registry, task.instance_id):
         lost_for_ms = state.listening_ms(state.clock.now_ms) - since_ms
         patience_ms += _find_backoff_ms(registry, task, lost_for_ms)
-    if not holds_lease(state, job):
+    if not holds_lease(state, job, task):
         return since_ms + patience_ms
     lease_end_ms = state.lease_ends.find_end_ms(task.agent_id, state.settings.lease_ms)
     return max(since_ms + patience_ms, state.listening_ms(lease_end_ms))
@@ -197,7 +197,9 @@ def _find_patience_ms(registry: RegistryState, job: JobRecord, task: TaskRecord)
     if instance is not None and instance.stopping is StopReason.MOVED:
         if patience_ms is not None:
             return min(patience_ms, MOVED_PATIENCE_MS)
-        return None if writes_without_lease(job.info) else MOVED_PATIENCE_MS
+        if writes_without_lease(job.info, has_shared_mounts=task.has_shared_mounts):
+            return None
+        return MOVED_PATIENCE_MS
     if patience_ms == DEFAULT_LOST_AFTER_MS and has_copy_elsewhere(registry, task):
         return LOST_AFTER_COPY_MS
     return patience_ms

@@ -80,5 +80,6 @@ class AgentLink(Struct):
             job_volumes=hello.job_volumes,
             broken_gpus=hello.broken_gpus,
             incarnation=incarnation,
+            machine=MachineReport(has_shared_mounts=hello.has_shared_mounts),
             can_be_node=hello.can_be_node,
         )

@@ -2,17 +2,26 @@
 
 from trimast.master.leader.context import LeaderContext
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
 from trimast.model.jobs.leases import needs_lease
 from trimast.model.releases import FeatureGate
 
 
-def holds_lease(state: LeaderContext, job: JobRecord) -> bool:
-    """Return whether the attempts of a job run only while they have a lease."""
-    if state.settings.is_local:
+def has_shared_mounts(state: LeaderContext, agent_id: AgentId) -> bool:
+    """Return what the start of an attempt on this agent records about its mounts."""
+    link = state.agents.link_of.get(agent_id)
+    if link is None or not link.machine.has_shared_mounts or state.settings.is_local:
         return False
-    return state.registry.follows(FeatureGate.LEASES) and needs_lease(job.info)
+    return state.registry.follows(FeatureGate.LEASES_FOLLOW_MOUNTS)
+
+
+def holds_lease(state: LeaderContext, job: JobRecord, task: TaskRecord) -> bool:
+    """Return whether an attempt runs only while it has a lease."""
+    if state.settings.is_local or not state.registry.follows(FeatureGate.LEASES):
+        return False
+    return needs_lease(job.info, has_shared_mounts=task.has_shared_mounts)
 
 
 def can_renew(state: LeaderContext, agent_id: AgentId) -> bool:

@@ -126,7 +126,7 @@ def _order_for_job(state: JobScheduler, task: TaskRecord) -> RunTask:
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
-        needs_lease=holds_lease(state, job),
+        needs_lease=holds_lease(state, job, task),
     )
 
 

@@ -23,6 +23,7 @@ from trimast.master.leader.scheduler.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
+from trimast.master.leader.scheduler.leases import has_shared_mounts
 from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.scheduler.probes import choose_probe
@@ -281,7 +282,13 @@ def _promise(
     starts: list[AgentAssignment] = []
     for agent_id, started in placed.items():
         room = snapshot.rooms[agent_id]
-        assignment = AgentAssignment(agent_id, tuple(started), tuple(room.ports), room.gpu_slots)
+        assignment = AgentAssignment(
+            agent_id,
+            tuple(started),
+            tuple(room.ports),
+            room.gpu_slots,
+            has_shared_mounts=has_shared_mounts(state, agent_id),
+        )
         needed = _times(info.run.template.resources, len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.policy.role), needed, info.name)
         starts.append(assignment)

@@ -25,7 +25,7 @@ def defer_kill(
     if task.kill is None or not state.follows(FeatureGate.ADOPT_RETURNING_ATTEMPTS):
         return waiting
     # Without a recorded absence, no command will record the return.
-    if state.agents[task.agent_id].absence is None or not _allows_adoption(job):
+    if state.agents[task.agent_id].absence is None or not _allows_adoption(job, task):
         return waiting
     state.replace_task(replace(task, kill=replace(task.kill, is_deferred=True)))
     if waiting.oldest_adoptable is not None:
@@ -33,9 +33,10 @@ def defer_kill(
     return replace(waiting, oldest_adoptable=task.instance_id.attempt)
 
 
-def _allows_adoption(job: JobRecord) -> bool:
+def _allows_adoption(job: JobRecord, task: TaskRecord) -> bool:
     policy = job.info.policy
-    if policy.is_gang or policy.is_at_most_once or needs_lease(job.info):
+    has_lease = needs_lease(job.info, has_shared_mounts=task.has_shared_mounts)
+    if policy.is_gang or policy.is_at_most_once or has_lease:
         return False
     # The place of these instances, or their data, may be another one by now.
     return not (policy.is_on_every_agent or job.info.run.claims)
@@ -68,7 +69,7 @@ def _can_adopt(state: RegistryState, task: TaskRecord) -> bool:
         return False
     if instance.is_running or instance.outgoing is not None:
         return False
-    if job.cancelled or attempt.number >= job.info.count or not _allows_adoption(job):
+    if job.cancelled or attempt.number >= job.info.count or not _allows_adoption(job, task):
         return False
     is_outdated = next_version(state.jobs, attempt.job, attempt.number) != instance.version
     if is_outdated or task.fence < max(job.index, job.restart_before):

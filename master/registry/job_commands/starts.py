@@ -47,12 +47,14 @@ class AgentAssignment(Value):
         numbers: The instance numbers.
         ports: The ports of all these instances, with as many per instance as the job requests.
         gpu_slots: The slot of each instance, if the job requests a share of a GPU.
+        has_shared_mounts: See `MachineReport`. It decides whether the attempts hold a lease.
     """
 
     agent_id: AgentId
     numbers: tuple[int, ...]
     ports: tuple[int, ...] = ()
     gpu_slots: tuple[int, ...] = ()
+    has_shared_mounts: bool = False
 
 
 class StartInstances(JobCommand):
@@ -75,6 +77,8 @@ class StartInstances(JobCommand):
 
     @property
     def since(self) -> int:
+        if any(start.has_shared_mounts for start in self.starts):
+            return FeatureGate.LEASES_FOLLOW_MOUNTS
         return FeatureGate.KEEP_ATTEMPTS_UNTIL_SUCCESSOR if self.replaces else self.SINCE
 
     @property
@@ -125,6 +129,7 @@ class StartInstances(JobCommand):
                     ports=ports,
                     role=self.role,
                     gpu_slot=gpu_slot,
+                    has_shared_mounts=assignment.has_shared_mounts,
                 )
                 claim_volumes(state, planned.info, task)
                 started.append(task)
@@ -200,6 +205,8 @@ def start_attempt(
     role: str,
     behind: TaskId | None = None,
     gpu_slot: int = NO_SLOT,
+    *,
+    has_shared_mounts: bool = False,
 ) -> TaskRecord:
     job = job.at_version(next_version(state.jobs, job.info.name, number))
     if instance.version != job.version:  # Earlier failures say nothing about this one.
@@ -228,6 +235,7 @@ def start_attempt(
         behind=behind,
         job_instance=InstanceId(job.info.name, number, attempt),
         gpu_slot=gpu_slot,
+        has_shared_mounts=has_shared_mounts,
     )
     state.add_task(task)
     if ports:
@@ -364,6 +372,7 @@ class PrefetchInstances(JobCommand):
                     ports=(),
                     role=self.role,
                     behind=behind,
+                    has_shared_mounts=last.has_shared_mounts,
                 )
                 prefetched.append(last)
                 job = with_attempt(job, last)

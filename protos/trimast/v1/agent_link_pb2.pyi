@@ -753,6 +753,7 @@ class Hello(_message.Message):
     COPIES_RESULTS_FIELD_NUMBER: _builtins.int
     HOLDS_LEASES_FIELD_NUMBER: _builtins.int
     CAN_BE_NODE_FIELD_NUMBER: _builtins.int
+    HAS_SHARED_MOUNTS_FIELD_NUMBER: _builtins.int
     SHARES_ACCOUNT_FIELD_NUMBER: _builtins.int
     SERVED_USERS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
@@ -788,6 +789,8 @@ class Hello(_message.Message):
     holds_leases: _builtins.bool
     can_be_node: _builtins.bool
     """It can be one of the machines of a job with `nodes`."""
+    has_shared_mounts: _builtins.bool
+    """As in MachineReport."""
     shares_account: _builtins.bool
     """It runs all tasks under its own account, and so serves only administrators and these users."""
     @_builtins.property
@@ -834,12 +837,13 @@ class Hello(_message.Message):
         copies_results: _builtins.bool = ...,
         holds_leases: _builtins.bool = ...,
         can_be_node: _builtins.bool = ...,
+        has_shared_mounts: _builtins.bool = ...,
         shares_account: _builtins.bool = ...,
         served_users: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2373,7 +2377,10 @@ class MachineReport(_message.Message):
     STARVED_JOBS_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
     SETUP_PROBLEMS_FIELD_NUMBER: _builtins.int
+    HAS_SHARED_MOUNTS_FIELD_NUMBER: _builtins.int
     no_limits_reason: _builtins.str
+    has_shared_mounts: _builtins.bool
+    """Tasks can write to a network or FUSE mount, so batch attempts hold a lease."""
     @_builtins.property
     def usage(self) -> Global___MachineReport.Usage: ...
     @_builtins.property
@@ -2390,10 +2397,11 @@ class MachineReport(_message.Message):
         starved_jobs: _abc.Iterable[Global___MachineReport.StarvedJob] | None = ...,
         disk: Global___DiskUse | None = ...,
         setup_problems: _abc.Iterable[_builtins.str] | None = ...,
+        has_shared_mounts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "no_limits_reason", b"no_limits_reason", "setup_problems", b"setup_problems", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "has_shared_mounts", b"has_shared_mounts", "no_limits_reason", b"no_limits_reason", "setup_problems", b"setup_problems", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

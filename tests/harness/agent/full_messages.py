@@ -28,6 +28,7 @@ FULL_HELLO: Final = Hello(
     volume_roots=("/srv",),
     moved_from="first",
     can_be_node=True,
+    has_shared_mounts=True,
     cluster_uuid="blue",
     job_volumes=("data+0+7+ann",),
     stall="its disk hangs",

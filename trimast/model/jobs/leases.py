@@ -13,21 +13,30 @@ LEASE_MS: Final = 120_000
 """How long a task may run after its agent has sent the last request that a leader has granted."""
 
 
-def needs_lease(job: JobInfo) -> bool:
-    """Return whether a job may get a second attempt, and is known to write outside its sandbox."""
+def needs_lease(job: JobInfo, *, has_shared_mounts: bool) -> bool:
+    """Return whether an attempt may get a successor, and can write where that successor writes.
+
+    Args:
+        has_shared_mounts: See `MachineReport`. It is that of the attempt's agent at its start.
+    """
     policy = job.policy
     if policy.is_service or policy.is_at_most_once or policy.lost_after_ms is None:
         return False
-    return _writes_outside_sandbox(job)
+    return _can_write_outside(job, has_shared_mounts=has_shared_mounts)
 
 
-def writes_without_lease(job: JobInfo) -> bool:
+def writes_without_lease(job: JobInfo, *, has_shared_mounts: bool) -> bool:
     """Return whether an attempt on a lost agent could write beside a successor for any time."""
-    return job.policy.lost_after_ms is None and _writes_outside_sandbox(job)
+    if job.policy.lost_after_ms is not None:
+        return False
+    return _can_write_outside(job, has_shared_mounts=has_shared_mounts)
 
 
-def _writes_outside_sandbox(job: JobInfo) -> bool:
+def _can_write_outside(job: JobInfo, *, has_shared_mounts: bool) -> bool:
     run = job.run
+    # A container reaches the mounts of its machine only through volumes.
+    if has_shared_mounts and not (has_image(run.template) or job.policy.is_service):
+        return True
     if has_writable_volume(run.template):
         return True
     if posixpath.isabs(run.cwd) and not has_image(run.template):

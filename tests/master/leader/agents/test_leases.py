@@ -5,13 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from tests.harness.leader.training import A1, A2, Training
+from tests.harness.leader.training import A1, A2, JOB, Training
 from tests.simulation.seeds import with_long
 from trimast.master.leader.scheduler.leases import can_renew, still_counts
 from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.job_commands.reports import StopInstances
+from trimast.master.registry.job_commands.submission import JobAction
 from trimast.master.registry.jobs.records import StopReason
-from trimast.model.agent_link import Stall
+from trimast.model.agent_link import MachineReport, Pong, Stall
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import SHARED_DIRECTORY_VARIABLE
 from trimast.model.jobs.leases import LEASE_MS, needs_lease
@@ -39,7 +40,41 @@ FIRST = TaskId("job.0.0")
     ],
 )
 def test_only_jobs_that_may_get_two_writers_need_a_lease(fields, is_leased: bool) -> None:
-    assert needs_lease(job_from_fields({"name": "j", "command": ["true"], **fields})) is is_leased
+    job = job_from_fields({"name": "j", "command": ["true"], **fields})
+    assert needs_lease(job, has_shared_mounts=False) is is_leased
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_leased"),
+    [
+        ({}, True),
+        ({"image": "alpine"}, False),
+        ({"service": True}, False),
+        ({"at_most_once": True}, False),
+        ({"lost_after": "never"}, False),
+    ],
+)
+def test_a_shared_mount_is_a_reason_for_a_lease(fields, is_leased: bool) -> None:
+    job = job_from_fields({"name": "j", "command": ["true"], **fields})
+    assert needs_lease(job, has_shared_mounts=True) is is_leased
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_the_start_of_an_attempt_records_the_mounts_of_its_agent(is_shared: bool) -> None:
+    training = Training()
+    training.order(JOB, JobAction.HOLD)
+    training.connect(A1)
+    link_id = training.leader.state.agents.link_of[A1].link_id
+    training.feed(Pong(link_id, machine=MachineReport(has_shared_mounts=is_shared)))
+    training.order(JOB, JobAction.RELEASE)
+    assert training.started[0].needs_lease is is_shared
+    training.connect(A2)
+    training.disconnect(A1)
+    training.change_leader()  # Only the registry knows about the mounts now.
+    advance(training, 110)
+    assert has_successor(training) is not is_shared
+    advance(training, 30)
+    assert has_successor(training)
 
 
 def start_writer(**fields) -> Training:
