@@ -26,7 +26,7 @@ from trimast.model.agent_link import (
     WriteManifest,
 )
 from trimast.model.checks import Probe
-from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
+from trimast.model.ids import JOBS, AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
@@ -89,6 +89,11 @@ class StartProcess(Value):
     volume_directories: tuple[str, ...] = ()
     checkpoint: CheckpointPlan | None = None
     needs_lease: bool = False
+
+    def has_uri(self, path: str) -> bool:
+        """Return whether the task of a job fetches a file to this path."""
+        uris = self.task.command.uris
+        return self.key.framework_id == JOBS and any(uri.path == path for uri in uris)
 
 
 class FindProcess(Value):

@@ -144,7 +144,7 @@ class Forker:
         reset_signals()
         resource.setrlimit(resource.RLIMIT_NOFILE, self.limits)
         output = os.O_WRONLY | os.O_APPEND
-        _move_fd(os.open(os.devnull, os.O_RDONLY), 0)
+        _move_fd(open_task_file(order.stdin or os.devnull, os.O_RDONLY), 0)
         _move_fd(open_task_file(order.stdout, output), 1)
         _move_fd(open_task_file(order.stderr, output), 2)
         adopt_context(order.cwd or order.directory, order.restrictions, order.user)

@@ -174,6 +174,7 @@ class StartTask(Value, tag=True):
         mounts_sandbox: True to mount `directory` on `FIXED_SANDBOX`; see `Greeting`.
         umask: None for the launcher's.
         lease: Set for a task that starts and runs only as `RenewLease` allows.
+        stdin: A file at the top of `directory`, or "" for none.
     """
 
     launch: LaunchId
@@ -203,6 +204,7 @@ class StartTask(Value, tag=True):
     mounts_sandbox: bool = False
     umask: int | None = None
     lease: Lease | None = None
+    stdin: str = ""
 
     @property
     def survives_oom(self) -> bool:

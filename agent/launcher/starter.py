@@ -59,7 +59,7 @@ class Starter:
         return launches + self._fork_all(to_fork)
 
     def _plan(self, order: StartTask, *, is_protected: bool) -> Plan | None:
-        if self._spawner is None or not self._namespaces.can_prepare(order):
+        if self._spawner is None or order.stdin or not self._namespaces.can_prepare(order):
             return None
         entries = self._cgroups.list_entries(order.cgroup)
         return self._spawner.plan(order, entries, resets_oom_score=is_protected)

@@ -52,7 +52,12 @@ from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMa
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.jobs.gangs import split_peer
 from trimast.model.jobs.info import JOBS
-from trimast.model.jobs.sandbox_paths import CWD_VARIABLE, PIPES_VARIABLE, names_own_streams
+from trimast.model.jobs.sandbox_paths import (
+    CWD_VARIABLE,
+    PIPES_VARIABLE,
+    STDIN_FILE,
+    names_own_streams,
+)
 from trimast.model.resource_kind import volumes_in
 from trimast.model.task import has_image
 from trimast.model.value import Value
@@ -296,6 +301,7 @@ class LaunchPreparer:
             mounts_sandbox=mounts_sandbox,
             umask=None if has_image(order.task) else umask,
             lease=Lease() if order.needs_lease else None,
+            stdin=f"{sandbox}/{STDIN_FILE}" if order.has_uri(STDIN_FILE) else "",
         )
         if self._has_cgroups():
             start = replace(start, cgroup=cgroup_name(launch), bounds=bounds)

@@ -239,7 +239,7 @@ def test_a_sparse_file_counts_with_its_whole_size(agent: SharedAgent) -> None:
 def test_messages_reach_neither_other_users_nor_support_bundles(agent: SharedAgent) -> None:
     item = "hidden-item"
     assert item in agent.run(USER_A, "array", "true", items=[item], outputs=["{}.txt"])
-    agent.run(USER_A, "done", "true", items=[item])
+    agent.run(USER_A, "done", "true {}", items=[item])
     agent.submit(USER_A, "crashing", [f"/{item}"], service=True)
     assert eventually(lambda: item in json.dumps(agent.request(USER_A, "/v1/jobs")))
     paths = ["/v1/jobs", "/v1/events", "/v1/tasks?completed=true", "/v1/tasks/jobs/array.0.0"]

@@ -59,6 +59,7 @@ from trimast.net.errors import ClusterError, NoLeader, NotFound
 lazy from trimast.jobs.context import add_context
 lazy from trimast.jobs.errors import JobFailed
 lazy from trimast.jobs.needs.settlement import settle_needs
+lazy from trimast.jobs.parameters import check_destinations
 lazy from trimast.jobs.slurm.runtime import add_slurm_commands
 lazy from trimast.model.jobs.bodies import pack_job
 
@@ -112,6 +113,8 @@ class JobApi:
         if not isinstance(job, JobRequest):
             job = parse_job(job, is_local=self.is_local)
         refuse_directives(job)
+        if job.is_array:
+            check_destinations(job)
         job = adopt_launcher_options(job)
         plan = make_plan(job, choose_for_command(job))
         if not job.inherits_environment:

@@ -18,6 +18,7 @@ from trimast.jobs.description import (
     validate_utf8,
 )
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
+from trimast.model.jobs.sandbox_paths import STDIN_FILE
 from trimast.model.jobs.threads import OPENMP_LIMIT, THREAD_VARIABLES
 from trimast.model.strings import validate_argument
 lazy from trimast.jobs.project import find_project_root
@@ -51,6 +52,7 @@ class JobRequest(NamedTuple):
         has_environment: Whether its Python environment is uploaded already.
         parameters: The names of its parameters.
         secret_names: The names of its secrets, and of their variables.
+        sends_stdin: Whether the file on the stdin of this process is its input.
     """
 
     is_local: bool
@@ -80,6 +82,7 @@ class JobRequest(NamedTuple):
     has_environment: bool
     parameters: Sequence[str]
     secret_names: frozenset[str]
+    sends_stdin: bool = False
 
     @property
     def words(self) -> list[str]:
@@ -134,7 +137,7 @@ class JobRequest(NamedTuple):
             given: Mapping[str, Any] = {"value": entry} if isinstance(entry, str) else entry
             name = str(given.get("output_file") or "")
             extract = bool(given.get("extract", True))
-            if name != ENVIRONMENT_ARCHIVE:
+            if name not in (ENVIRONMENT_ARCHIVE, STDIN_FILE):
                 uris.append(Uri(str(given.get("value", "")), output_file=name, extract=extract))
         return uris
 

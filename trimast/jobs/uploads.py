@@ -7,6 +7,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.plan import Plan
 from trimast.jobs.request import JobRequest
 from trimast.jobs.shared_steps import run_once
+from trimast.jobs.stdin_file import attach_stdin
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.net.client.api_client import ApiClient
 from trimast.net.client.uploads import ContentChanged
@@ -22,6 +23,8 @@ def upload_plan(api: ApiClient, plan: Plan) -> Plan:
         BadDescription, ClusterError
     """
     plan = attach_files(api, plan)
+    if plan.job.sends_stdin:
+        plan = plan._replace(job=attach_stdin(api, plan.job))
     if plan.archive is None:
         return plan
     return plan._replace(job=attach_environment(api, plan.job, plan.archive))

@@ -28,6 +28,7 @@ from trimast.agent.sandbox.volumes import DATA
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, Volume
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.sandbox_paths import STDIN_FILE
 from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
@@ -134,7 +135,7 @@ def run_arguments(
         ),
         *([f"--workdir={os.path.join(SANDBOX, workdir)}"] if workdir else []),
         *(["--tty", "--interactive"] if container.terminal is not None else []),
-        *(["--interactive"] if order.options.has_stdin else []),
+        *(["--interactive"] if order.options.has_stdin or order.has_uri(STDIN_FILE) else []),
         "--detach-keys=",  # Otherwise, Ctrl-P Ctrl-Q in the input would make `podman run` exit.
         *rules.run_args,
         "--rm=false",  # The agent has to inspect the container, whatever the options above say.

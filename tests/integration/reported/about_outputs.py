@@ -54,7 +54,7 @@ def a_job_without_a_client_is_cancelled(user: User) -> Seen:
 def lines_end_only_at_line_breaks(user: User) -> Seen:
     file = user.cluster.directory / "lines"
     file.write_bytes("a\fb\nc\u2028d\n".encode())
-    user.trimast("submit", "--name", "each", "--each-line", str(file), "--", "true")
+    user.trimast("submit", "--name", "each", "--each-line", str(file), "--", "true", "{}")
     return Seen(Job("each", tuple(user.cluster.master_addresses)).progress.count, 2)
 
 

@@ -15,7 +15,7 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def test_every_listing_shows_the_parameters(served: ServedCluster, tmp_path: Path) -> None:
-    submit("true", name="job", grid={"rate": "1e-3", "seed": range(2)}, project="none")
+    submit("true $rate $seed", name="job", grid={"rate": "1e-3", "seed": range(2)}, project="none")
     served.core.wait(100)
     label = "rate=1e-3 seed=1"
     assert label in run("show", "job").stdout
@@ -53,9 +53,9 @@ def test_rows_of_a_file_and_options_are_combined(served: ServedCluster, tmp_path
     for text, error in (("a,b\n1\n", "line 2"), ("a,a\n1,2\n", "distinct"), ("a\n", "needs a row")):
         rows.write_text(text)
         assert error in run(*command, "true").stderr
-    rows.write_bytes(b'\xef\xbb\xbfid,layers\r\n007,"1,2"\r\n\r\n8,\r\n')
+    rows.write_bytes(b'\xef\xbb\xbfid,layers\r\n007,"1,2"\r\n\r\n8,""\r\n')
     assert "given twice" in run(*command, "--grid=seed=3", "true").stderr
-    assert "has no {seed}" in run(*command, "--", "echo", "{id}", "{layers}").stderr
+    assert run(*command, "--env=seed", "--", "echo", "{id}", "{layers}").exit_code == 0
     assert JOB[1].parameters == {"id": "007", "layers": "1,2", "seed": 2}
     assert JOB[2].parameters == {"id": "8", "layers": "", "seed": 1}
 
@@ -78,7 +78,7 @@ def test_a_listing_is_complete_or_says_what_it_lacks(
 
 
 def test_a_string_of_digits_is_listed_as_a_number(served: ServedCluster) -> None:
-    submit("true", name="job", items=[{"v": "1"}], grid={"w": ["1.0"]}, project="none")
+    submit("true $v $w", name="job", items=[{"v": "1"}], grid={"w": ["1.0"]}, project="none")
     assert (JOB[0].item, JOB[0].parameters) == ("v=1 w=1.0", {"v": 1, "w": 1.0})
 
 

@@ -248,7 +248,7 @@ def test_the_versions_are_listed_as_json(served: ServedCluster) -> None:
 
 
 def test_parameters_are_not_substituted_in_an_updated_script(served: ServedCluster) -> None:
-    Path("job.slurm").write_text("echo old\n")
+    Path("job.slurm").write_text("echo old $rate\n")
     fail_second(served, command=["job.slurm"], count=None, grid={"rate": ["1", "2"]})
     fixed = "echo ${rate} {rate} {{rate}} {}\n"
     Path("job.slurm").write_text(fixed)

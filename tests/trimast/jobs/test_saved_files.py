@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.harness.clients.job_output import run
+from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast.cli.job.item_files import read_rows
 from trimast.cli.job.scripts import prepare_job
@@ -79,7 +81,10 @@ def test_rows(served: ServedCluster, file: str) -> None:
     [
         ("sep=;\rCity;Learning Rate\rRome;0,5\r", ["Rome", "0,5"]),
         ('Runs\n\n,city,learning_rate\n, Rome ," 5 "\n', ["Rome", " 5 "]),
-        ('# a, b\n"city"|"learning_rate"\nRome|\n', ["Rome", ""]),
+        ('# a, b\n"city"|"learning_rate"\nRome|""\n', ["Rome", ""]),
+        ('"","City","Learning.Rate"\n"1","Rome",0.5\n', ["Rome", "0.5"]),
+        ('"city"\t"learning_rate"\n"1"\t"Rome"\t0.5\n', ["Rome", "0.5"]),
+        ("city,PATH,n,n,learning_rate\nRome,/,1,2,5\n", ["Rome", "5"]),
     ],
 )
 def test_other_layouts_of_rows(text: str, values: list[str]) -> None:
@@ -87,6 +92,68 @@ def test_other_layouts_of_rows(text: str, values: list[str]) -> None:
     file.name = "rows.csv"
     names = ["city", "learning_rate"]
     assert read_rows(file, names) == [dict(zip(names, values, strict=True))]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "outputs"),
+    [
+        ("--each-row=rows-from-pandas.csv echo {sample} {rate}", ["a 0.1\n", "b 0.5\n"]),
+        ("--each-row=rows-unused-column.csv echo {sample}", ["a\n", "b\n"]),
+        ("--each-row=rows-with-total.csv echo {reads}", ["120\n", "80\n", "200\n"]),
+        ("--each-line=items-trailing-spaces.txt echo {}.txt", ["alpha.txt\n", "beta.txt\n"]),
+        ("--each-row=rows-from-pandas.csv --env=rate printenv rate", ["0.1\n", "0.5\n"]),
+        ("--grid=lr=1,2 --env=lr printenv lr", ["1\n", "2\n"]),
+        ("--grid=lr=1,2 bash show.sh", ["1\n", "2\n"]),
+        ("--each-line=items-notepad.txt --env=TRIMAST_ITEM true", ["", ""]),
+    ],
+)
+def test_an_input_reaches_its_destination(
+    served: ServedCluster, arguments: str, outputs: list[str]
+) -> None:
+    Path("show.sh").write_text('echo "$lr"')
+    assert execute(served, *arguments.split()) == outputs
+
+
+@pytest.mark.parametrize(
+    ("arguments", "cause"),
+    [
+        ("--each-row=rows-with-total.csv echo out/{sample}", "line 4 .* empty cell .* sample"),
+        ("--grid=lr=0.001,0.5 python3 train.py", "nothing uses the parameter lr.*--env lr"),
+        ("--grid=lr=1,2 --grid=n=1,2 echo {lr}", "nothing uses the parameter n"),
+        ("--each-row=rows-from-pandas.csv python3 train.py", "nothing uses the columns"),
+        ("--each-row=rows-from-pandas.csv --env=ratio true", "neither a column nor set"),
+        ("--each-line=items-notepad.txt python3 train.py", "nothing uses the items"),
+        ("sweep.toml", "nothing uses the parameter lr"),
+        ("--each-row=rows-from-pandas.csv echo {rate} m-{epoch}.pt", "--grid 'epoch={epoch}'"),
+        ("--each-row=rows-from-pandas.csv echo {rate} m-{rates}.pt", "--grid 'rates={rates}'"),
+    ],
+)
+def test_an_input_without_a_destination_is_refused(
+    served: ServedCluster, arguments: str, cause: str
+) -> None:
+    Path("train.py").write_text("print({'lr': 0.1})")
+    Path("sweep.toml").write_text('command = "true"\ngrid.lr = [1, 2]\n')
+    result = submit(served, *arguments.split())
+    assert result.exit_code
+    assert re.search(cause, result.stderr), result.stderr
+    assert not served.core.registry.jobs.records
+
+
+@pytest.mark.parametrize("options", ["-o pipefail", "-euo pipefail", "--norc -e"])
+def test_a_shell_with_options_passes_an_item_to_its_script(
+    served: ServedCluster, options: str
+) -> None:
+    write_files(Path(), {"step.sh": 'echo "[$1]"', "items": "a b"})
+    code = f"bash {options} step.sh {{}}"
+    assert submit(
+        served, "--each-line=items", "--", "sh", "-c", f"bash {options} -c {{}}"
+    ).exit_code
+    assert execute(served, "--each-line=items", "--", "sh", "-c", code) == ["[a b]\n"]
+
+
+def test_a_null_field_counts_as_absent(served: ServedCluster) -> None:
+    result = run("submit", f"--master={served.address}", "--dry-run", "null-name.jsonl")
+    assert '"name": "true-' in result.stdout
 
 
 def test_braces_of_other_languages_are_no_columns(served: ServedCluster) -> None:

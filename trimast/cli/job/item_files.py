@@ -3,6 +3,7 @@
 import csv
 import io
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import BinaryIO, Final, NamedTuple
@@ -12,6 +13,7 @@ import click
 from trimast.cli.errors import InvalidUsage
 from trimast.model.jobs.arrays import INDEXES_MAX
 from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.grid import is_parameter_name
 from trimast.model.jobs.items import ITEMS_BYTES_MAX
 from trimast.model.strings import printable
 from trimast.process.text_files import FILE_BYTES_MAX, decode_text
@@ -34,9 +36,18 @@ class _Header(NamedTuple):
     names: list[str]
 
 
+class _Record(NamedTuple):
+    """A row that is not empty, with the number of its last line, and the text of its lines."""
+
+    number: int
+    cells: list[str]
+    source: str
+
+
 def read_lines(file: BinaryIO) -> list[str]:
     """Return the lines that are not blank: an empty item turns `rm -r out/{}` into `rm -r out/`."""
-    lines = [line for line in _read(file, COUNT_MAX).split("\n") if line.strip()]
+    lines = [item for line in _read(file, COUNT_MAX).split("\n") if (item := line.strip(" \t"))]
+    lines = [line for line in lines if not line.isspace()]
     if not lines:
         raise InvalidUsage(f"{file.name} has no lines, so there is nothing to do")
     if len(lines) > COUNT_MAX:
@@ -44,11 +55,14 @@ def read_lines(file: BinaryIO) -> list[str]:
     return lines
 
 
-def read_rows(file: BinaryIO, placeholders: Iterable[str] = ()) -> list[dict[str, str]]:
+def read_rows(
+    file: BinaryIO, placeholders: Iterable[str] = (), variables: Iterable[str] = ()
+) -> list[dict[str, str]]:
     """Read a CSV file whose header names the parameters. A title and empty rows are skipped.
 
     Args:
         placeholders: The words that the job has in braces. A column takes the spelling of its word.
+        variables: The names that the job may read otherwise. Only a used column can be an error.
     """
     lines = io.StringIO(_read(file, INDEXES_MAX)).readlines()
     words = set(placeholders)
@@ -60,14 +74,24 @@ def read_rows(file: BinaryIO, placeholders: Iterable[str] = ()) -> list[dict[str
         raise InvalidUsage(f"{file.name} is not a valid CSV file: {error}") from None
     if len(records) < 2:
         raise InvalidUsage(f"{file.name} needs a row of names, and a row for each instance")
-    (_, titles), *rows = records
+    titles = records[0].cells
+    rows = records[1:]
     if len(rows) > INDEXES_MAX:
         raise _refuse_size(file, INDEXES_MAX)
+    if records[0].source.startswith('"') and all(len(row.cells) == len(titles) + 1 for row in rows):
+        titles = ["", *titles]  # R's `write.table` gives the names of the rows no title.
     names = [title.strip() for title in titles]
     if words.isdisjoint(names) or len(set(map(_normalize, names))) == len(set(names)):
         names = [name if name in words else spellings.get(_normalize(name), name) for name in names]
-    named = list(filter(None, names))
-    if len(set(named)) < len(named) or not all(map(str.isidentifier, named)):
+    used = words.union(variables)
+    counts = Counter(names)
+    is_ambiguous = any(counts[name] > 1 for name in used)
+    columns = {
+        position: name
+        for position, name in enumerate(names)
+        if name in used or (counts[name] == 1 and is_parameter_name(name))
+    }
+    if is_ambiguous or not columns:
         raise InvalidUsage(
             f"the first row of {file.name} must have distinct names, such as learning_rate,seed;"
             f" not {header.delimiter.join(titles)[:80]!r}"
@@ -75,12 +99,11 @@ def read_rows(file: BinaryIO, placeholders: Iterable[str] = ()) -> list[dict[str
     if title := "".join(lines[: header.position]).strip(f'{_DELIMITERS}" \n'):
         note = f"skipped the title of {file.name}: {title[:80]}"
         click.echo(f"trimast: {printable(note)}", err=True)
-    for number, cells in rows:
-        if problem := _validate_row(cells, titles):
-            raise InvalidUsage(f"line {number} of {file.name} {problem}")
-    return [
-        {name: cell for name, cell in zip(names, cells, strict=False) if name} for _, cells in rows
-    ]
+    required = {position: name for position, name in columns.items() if name in used}
+    for row in rows:
+        if problem := _validate_row(row, titles, required):
+            raise InvalidUsage(f"line {row.number} of {file.name} {problem}")
+    return [{name: row.cells[position] for position, name in columns.items()} for row in rows]
 
 
 def _read(file: BinaryIO, lines_max: int) -> str:
@@ -101,7 +124,7 @@ def _refuse_size(file: BinaryIO, lines_max: int) -> InvalidUsage:
 
 
 def _normalize(name: str) -> str:
-    return re.sub("[ -]", "_", name.lower())
+    return re.sub("[ .-]", "_", name.lower())
 
 
 def _find_header(lines: Sequence[str], spellings: Mapping[str, str]) -> _Header:
@@ -130,8 +153,8 @@ def _split_header(position: int, line: str) -> _Header:
     return _Header(position, delimiter, [cell.strip() for cell in cells if cell.strip()])
 
 
-def _parse_records(lines: list[str], header: _Header) -> Iterator[tuple[int, list[str]]]:
-    """Yield the line number and the cells of each row that is not empty, from the header on."""
+def _parse_records(lines: list[str], header: _Header) -> Iterator[_Record]:
+    """Yield the rows from the header on."""
     start = header.position
     reader = csv.reader(
         lines[start:], delimiter=header.delimiter, strict=True, skipinitialspace=True
@@ -142,7 +165,7 @@ def _parse_records(lines: list[str], header: _Header) -> Iterator[tuple[int, lis
         start = end
         cells = [_strip_unquoted(cell, source) for cell in padded]
         if any(cells):
-            yield end, cells
+            yield _Record(end, cells, source)
 
 
 def _strip_unquoted(cell: str, source: str) -> str:
@@ -152,15 +175,19 @@ def _strip_unquoted(cell: str, source: str) -> str:
     return stripped
 
 
-def _validate_row(cells: list[str], titles: list[str]) -> str | None:
+def _validate_row(row: _Record, titles: list[str], required: Mapping[int, str]) -> str | None:
+    cells = row.cells
     if cells == titles:
         return "repeats the row of names; remove it"
-    if any(titles[len(cells) :]) or any(cells[len(titles) :]):
-        return (
-            f"must have {len(titles)} values, not {len(cells)};"
-            " put a value with commas in double quotes"
-        )
-    for column, (title, cell) in enumerate(zip(titles, cells, strict=False), 1):
-        if cell and not title:
-            return f"has a value in column {column}, which has no name; name or remove that column"
+    # A value beyond the last name is most likely the second half of one with a comma.
+    width = max(position for position, title in enumerate(titles, 1) if title)
+    if len(cells) < width or any(cells[width:]):
+        count = len(cells) if len(cells) < width else sum(map(bool, cells[width:])) + width
+        return f"must have {width} values, not {count}; put a value with commas in double quotes"
+    for position, name in required.items():
+        if not cells[position] and '""' not in row.source:
+            return (
+                f'has an empty cell in the column {name}; remove the row, or write "" for an'
+                " empty value"
+            )
     return None

@@ -29,16 +29,15 @@ from trimast.model.strings import validate_argument
 from trimast.process.text_files import NOT_UTF8
 from trimast.slurm.batch import BatchJob, Script, describe_array
 lazy from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
+lazy from trimast.jobs.parameters import list_used_names, read_shell_scripts
 lazy from trimast.jobs.slurm.runtime import describe_resources
 lazy from trimast.model.jobs.braces import count_placeholders
 
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
-_ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
 _FOREIGN_LIST: Final = re.compile(
     r"[\[(][^\]),]*,.*[\])]|(?!\d\d:[0-5]\d:[0-5]\d$)-?[0-9.e-]{1,20}(:-?[0-9.e-]{1,20}){2}"
 )
 """A list or a range of another tool. A time of day is none, nor is `[0-9],[a-z]`."""
-"""Lists and ranges as other tools write them, such as `[1,2]` and `0.1:1:0.1`."""
 _SUFFIXES: Final = (".sh", *BATCH_SUFFIXES)
 _INTERPRETERS: Final = {
     **dict.fromkeys(_SUFFIXES, "/bin/sh"),
@@ -243,43 +242,21 @@ def _may_exist_on_agent(program: str, job: JobRequest) -> bool:
     return bool(job.uris) or (is_installed and not is_batch_script)
 
 
-def mentions_item(job: JobRequest) -> bool:
-    """Return whether the job, or a text file in its command, refers to the item of an instance."""
-    files = "".join(map(read_script, job.words))
-    values = repr([value for name, value in job.to_fields().items() if value and name != "items"])
-    return "{}" in values or any(name in values + files for name in _ITEM_VARIABLES)
-
-
-def describe_unused_parameters(job: JobRequest) -> list[str]:
-    """Return a warning for each parameter that may not reach the program.
-
-    Raises:
-        BadDescription: A parameter cannot have the values or the effect that its user means.
-    """
-    names = job.parameters
-    if not names:
-        return []
-    command = job.words
-    files = "".join(map(read_script, command))
-    scripts = "".join(read_script(word) for word in command if word.endswith(_SUFFIXES))
-    code = re.sub("(?m)^#.*", "", scripts)
+def check_parameters(job: JobRequest) -> None:
+    """Raise BadDescription if a parameter cannot have the values or the effect that are meant."""
+    if not job.parameters:
+        return
     fields = job.to_fields()
-    values = str([value for name, value in fields.items() if name not in ("items", "grid", "name")])
-    used = set(re.findall(r"""[${"'](\w+)""", values + files))
-    used_by_name = set(re.findall(r"""(?:\$\{?|["'])(\w+)""", files))
     for name, text in fields.get("grid", {}).items():
         if isinstance(text, str) and _FOREIGN_LIST.fullmatch(text):
             raise BadDescription(
                 f"--grid {name}={text} is not a list of values; write them as in {name}=1,2,3, or"
                 " use --each-row for values that look like this"
             )
-    warnings = []
-    for name in names:
-        if count_placeholders(code, [name]):
-            problem = f'{{{name}}} is not replaced inside a script; write "${name}" there'
-            if name not in used_by_name and not count_placeholders(values, [name]):
-                raise BadDescription(problem)
-            warnings.append(problem)
-        elif name not in used:
-            warnings.append(f"the command has no {{{name}}}, so that parameter is only in ${name}")
-    return warnings
+    code = read_shell_scripts(job.words)
+    used = list_used_names(fields)
+    for name in job.parameters:
+        if name not in used and count_placeholders(code, [name]):
+            raise BadDescription(
+                f'{{{name}}} is not replaced inside a script; write "${name}" there'
+            )

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -16,12 +15,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.help_text import RUN_EXAMPLES, SUBMIT_EXAMPLES
 from trimast.cli.job.option_table import JOB_OPTIONS
-from trimast.cli.job.scripts import (
-    PreparedJob,
-    describe_unused_parameters,
-    mentions_item,
-    prepare_job,
-)
+from trimast.cli.job.scripts import PreparedJob, check_parameters, prepare_job
 from trimast.cli.job.spellings import SLURM_TERMS, JobCommand
 from trimast.jobs.api import JobApi, pin_name
 from trimast.jobs.description import NEEDS_NAME, BadDescription, check_client_fields, new_name
@@ -31,6 +25,7 @@ from trimast.jobs.environments.summary_text import describe_news
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.slurm.request import ListAgents, Request, choose_layout, format_warning
 from trimast.jobs.slurm.terms import Untranslatable, read_keyword
+from trimast.jobs.stdin_file import has_whole_file
 from trimast.model.jobs.items import parse_decimal
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
@@ -53,6 +48,7 @@ lazy from trimast.cli.job.task_input import (
 lazy from trimast.jobs.batches import submit_in_batches
 lazy from trimast.jobs.fetched import mark_if_no_files
 lazy from trimast.jobs.locations import locate
+lazy from trimast.jobs.parameters import list_placeholders, list_used_names
 lazy from trimast.model.jobs.arrays import parse_array
 lazy from trimast.model.resource_syntax import resources_from_text
 lazy from trimast.output.agent_client import ConnectionPool
@@ -96,6 +92,8 @@ def add_job_options(*, finite_only: bool = False) -> Callable[[click.Command], c
 def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields of a job from its command and options."""
     fields: dict[str, Any] = {}
+    axes = [text.partition("=")[0] for text in options.get("grid") or ()]
+    options = _declare_variables(options, lambda name: name in axes)
     for option in JOB_OPTIONS:
         value = options.get(option.parameter)
         if value == "":
@@ -114,6 +112,21 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
         "command": list(command) or None,
         **fields,
     }
+
+
+def _declare_variables(
+    options: Mapping[str, Any], is_parameter: Callable[[str], bool]
+) -> dict[str, Any]:
+    """Return options in which `--env NAME` for a parameter has the value of that parameter."""
+    entries = []
+    for entry in options.get("env") or ():
+        if entry == "TRIMAST_ITEM":
+            entries.append(f"{entry}={{}}")
+        elif entry.isidentifier() and is_parameter(entry):
+            entries.append(f"{entry}={{{entry}}}")
+        else:
+            entries.append(entry)
+    return {**options, "env": tuple(entries)}
 
 
 @add_job_options()
@@ -177,6 +190,8 @@ def submit(
         return
     if "/" in (options["name"] or ""):
         owner, _, options["name"] = options["name"].rpartition("/")
+    if each_row is not None:
+        options = _declare_variables(options, lambda name: name not in os.environ)
     is_job_file = len(command) == 1 and command[0].lower().endswith(".toml")
     if is_job_file:
         with cli_errors():
@@ -202,12 +217,10 @@ def submit(
         )
         job = prepared.job
         waits |= prepared.waits and "cron" not in fields
-        if each_line is not None and not mentions_item(job):
-            click.echo(
-                "trimast: warning: the command has no {}, so its line is only in $TRIMAST_ITEM",
-                err=True,
-            )
     _note_shared_directory(job)
+    reads_items = any(file is not None and file.name == "<stdin>" for file in (each_line, each_row))
+    if not (reads_items or job.verbatim.get("stdin")) and has_whole_file():
+        job = job._replace(sends_stdin=True)
     if is_dry_run:
         print_dry_run(masters, job)
         return
@@ -237,7 +250,11 @@ def _read_items(
             raise InvalidUsage("--each-line cannot be combined with parameters; use --each-row")
         return read_lines(each_line)
     assert each_row is not None
-    return read_rows(each_row, re.findall(r"(?<![${])\{(\w{1,64})\}", str(fields)))
+    rows = read_rows(each_row, list_placeholders(fields), list_used_names(fields))
+    for name, value in fields.get("env", {}).items():
+        if value == f"{{{name}}}" and name not in (*rows[0], *fields.get("grid", ())):
+            raise InvalidUsage(f"--env {name}: it is neither a column nor set in your environment")
+    return rows
 
 
 def _submit_lines(
@@ -288,6 +305,7 @@ def _read_job_lines(
             if not isinstance(fields, dict):
                 raise ValueError('must be a JSON object such as {"command": "date"}')
             fields |= _select_values(json.loads(line, parse_float=parse_decimal))
+            fields = {name: value for name, value in fields.items() if value is not None}
             fields = _apply_options(fields, Path(source), options)
             jobs[place] = parse_job(fields, is_local=is_local)
         except json.JSONDecodeError as error:
@@ -324,13 +342,11 @@ def _prepare(
             is_interactive=is_interactive,
             list_agents=list_agents,
         )
-        unused = describe_unused_parameters(parse_job(fields))
+        check_parameters(parse_job(fields))
     except ValueError as error:
         raise InvalidUsage(str(error)) from None
     job = prepared.job
     _warn_about_slurm(prepared.warnings)
-    for warning in unused:
-        click.echo(f"trimast: warning: {printable(warning)}", err=True)
     _note_sandboxed_output(job, prepared.output)
     return prepared._replace(job=job._replace(verbatim={"name": fields["name"], **job.verbatim}))
 

@@ -9,6 +9,7 @@ from trimast.model.jobs.braces import escape
 from trimast.model.jobs.choices import SLURM_SCRIPT, SLURM_SIGNAL
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.sandbox_paths import STDIN_FILE
 from trimast.model.resources import Resources
 
 _SLURM_MEMORY: Final = ("SLURM_MEM_PER_NODE", "SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU")
@@ -17,7 +18,8 @@ _SLURM_MEMORY: Final = ("SLURM_MEM_PER_NODE", "SLURM_MEM_PER_CPU", "SLURM_MEM_PE
 def has_sent_code(job: JobInfo) -> bool:
     """Return whether a job has uploaded files, or the copy of a Slurm script."""
     uris = job.run.template.command.uris
-    return any(uri.is_stored for uri in uris) or SLURM_SCRIPT in _slurm_variables(job)
+    has_files = any(uri.is_stored and uri.path != STDIN_FILE for uri in uris)
+    return has_files or SLURM_SCRIPT in _slurm_variables(job)
 
 
 def with_code(job: JobInfo, fields: Mapping[str, Any]) -> JobInfo:
@@ -31,8 +33,8 @@ def with_code(job: JobInfo, fields: Mapping[str, Any]) -> JobInfo:
     if not all(uri.is_stored for uri in uploads):
         raise ValueError("uris: must be uploaded files; the job keeps its other URIs")
     command = job.run.template.command
-    downloads = tuple(uri for uri in command.uris if not uri.is_stored)
-    job = _with_template(job, command=replace(command, uris=downloads + uploads))
+    kept = tuple(uri for uri in command.uris if not uri.is_stored or uri.path == STDIN_FILE)
+    job = _with_template(job, command=replace(command, uris=kept + uploads))
     options = replace(job.run.options, environment=parsed.run.options.environment)
     return replace(job.with_run(options=options), provenance=parsed.provenance)
 

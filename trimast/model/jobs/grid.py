@@ -115,6 +115,10 @@ def _check_count(count: int) -> None:
         raise ValueError(f"makes more than {INDEXES_MAX} instances; submit several jobs")
 
 
+def is_parameter_name(name: str) -> bool:
+    return bool(_NAME.fullmatch(name)) and not _RESERVED_NAME.fullmatch(name)
+
+
 def _check_column(name: str, values: list[str]) -> None:
     if not _NAME.fullmatch(name):
         raise ValueError(

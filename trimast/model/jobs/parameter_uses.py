@@ -41,8 +41,12 @@ _ARGUMENT_POSITION: Final = re.compile(
 )
 """Code that ends among the arguments of a program, where `eval` is an ordinary word."""
 _UNSAFE_CONTEXTS: Final = frozenset(("${", "((", *_EVALUATORS))
+_HARMLESS_OPTION: Final = (
+    r"[-+][aefhlnuvxEC]{0,9}[oO] \w{1,20}|[-+][aefhlnuvxEC]{1,9}|--[a-z]{1,12}"
+)
+"""An option with which a shell still runs a script, and takes no code from its arguments."""
 _NESTED_SHELL: Final = re.compile(
-    rf"(?<![\w.-])(({'|'.join(_SHELLS)})( -(?![elux]{{1,4}} [\w./])|$)"
+    rf"(?<![\w.-])(({'|'.join(_SHELLS)})(?!( ({_HARMLESS_OPTION})){{1,9}} [\w./])( -|$)"
     rf"|({'|'.join(_OTHER_SHELLS)}) )",
     re.MULTILINE,
 )
@@ -75,10 +79,17 @@ def check_spelling(texts: Iterable[str], names: Collection[str]) -> None:
         if nearest := correct_typo(word, by_lower_case):
             raise ValueError(
                 f"grid: {{{word}}} is not a parameter; did you mean {{{by_lower_case[nearest]}}}?"
-                " If not, rename the parameter"
+                f" {_advise_escape(word)}"
             )
         if f"--{word} {{{word}}}" in text or f"{word}={{{word}}}" in text:
-            raise ValueError(f"grid: {{{word}}} is not a parameter; add --grid {word}=VALUES")
+            raise ValueError(
+                f"grid: {{{word}}} is not a parameter; add --grid {word}=VALUES."
+                f" {_advise_escape(word)}"
+            )
+
+
+def _advise_escape(word: str) -> str:
+    return f"To pass {{{word}}} as it is, add --grid '{word}={{{word}}}'"
 
 
 def check_columns(texts: Iterable[str], names: Collection[str]) -> None:
@@ -94,8 +105,8 @@ def check_columns(texts: Iterable[str], names: Collection[str]) -> None:
         before = text[max(0, found.start() - _PROGRAM_CHARS_MAX) : found.start()]
         if not _BRACE_PROGRAM.search(before.rpartition("}\n")[2]):
             raise ValueError(
-                f"items: {word} is not a column; the columns are {', '.join(names)}. To pass"
-                f" {{{word}}} as it is, add --grid '{word}={{{word}}}'"
+                f"items: {word} is not a column; the columns are {', '.join(names)}."
+                f" {_advise_escape(word)}"
             )
 
 

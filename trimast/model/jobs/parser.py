@@ -356,7 +356,8 @@ def _choose_store(spec: JobSpec, default_store: str) -> str:
 
 def _check_collisions(spec: JobSpec, grid: Grid) -> None:
     """Refuse parameters that would replace another variable, or give two instances one file."""
-    variables = {*spec.env, *(use.variable for use in _build_secrets(spec))}
+    given_names = (name for name, value in spec.env.items() if value != f"{{{name}}}")
+    variables = {*given_names, *(use.variable for use in _build_secrets(spec))}
     if both := variables.intersection(grid.values):
         raise ValueError(f"grid: {min(both)} is also a variable of `env` or `secrets`; rename one")
     for field, given in (("output", spec.output), ("error", spec.error)):

@@ -9,6 +9,8 @@ from trimast.model.jobs.choices import ROTATED
 RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
 RESULT_FILE: Final = "result.json"
 """The file whose values appear in the table of a job's results."""
+STDIN_FILE: Final = ".trimast-stdin"
+"""The entry of `uris` that becomes the stdin of a job's tasks."""
 CWD_VARIABLE: Final = "TRIMAST_CWD"
 """Tells the agent the `cwd` of a job."""
 PIPES_VARIABLE: Final = "TRIMAST_PIPES"

@@ -7,7 +7,7 @@ import click
 import pytest
 
 from tests.harness.clients.submission import prepare_submission
-from trimast.cli.job.scripts import mentions_item, with_script
+from trimast.cli.job.scripts import with_script
 from trimast.cli.job.spellings import NoEquivalent, list_options, translate
 from trimast.cli.job.submit import run, submit
 from trimast.jobs.request import parse_job
@@ -103,11 +103,3 @@ def test_an_option_of_ours_after_the_command_is_refused_with_both_spellings(opti
         translate(f"train.py {option} a".split(), list_options(submit), is_interspersed=True)
     assert f"submit {option} -- train.py a" in str(caught.value)
     assert f"submit -- train.py {option} a" in str(caught.value)
-
-
-def test_a_job_that_ignores_its_items_is_recognized(script: str) -> None:
-    assert not mentions_item(parse_job({"command": [script], "env": {}, "items": ["{}"]}))
-    assert mentions_item(parse_job({"command": [script, "{}"]}))
-    assert mentions_item(parse_job({"command": [script], "env": {"INPUT": "{}"}}))
-    Path(script).write_text("echo $TRIMAST_ITEM")
-    assert mentions_item(parse_job({"command": ["sh", script]}))
