@@ -49,7 +49,7 @@ JOB: dict[str, object] = {
     "name": "shown-job",
     "command": ["sleep", "600", "hidden-argument"],
     "items": ["hidden-item"],
-    "env": {**SECRET, "TRIMAST_ITEM": "{}"},
+    "env": SECRET,
     "labels": dict(LABELS),
     "health": {"command": "true hidden-probe", "failures": 1_000},
 }

@@ -17,7 +17,8 @@ import csv, json, subprocess, sys, tempfile, time
 from trimast.jobs import submit
 
 count, rounds = map(int, sys.argv[1:])
-command = '''printf '{"seen": %s, "loss": {"train": 0.25, "test": 0.5}}' $seed > result.json # $rate'''
+command = '''printf '{"seen": %s, "loss": {"train": 0.25, "test": 0.5}}' $seed > result.json'''
+command += " # $rate"
 job = submit(command, grid={"seed": list(range(count)), "rate": [0.1]}, cpus=0.5, clean=True)
 job.wait()
 times_ms = {"results": [], "fetch": []}

@@ -40,7 +40,7 @@ _FOREIGN_LIST: Final = re.compile(
 """A list or a range of another tool. A time of day is none, nor is `[0-9],[a-z]`."""
 _SUFFIXES: Final = (".sh", *BATCH_SUFFIXES)
 _INTERPRETERS: Final = {
-    **dict.fromkeys(_SUFFIXES, "/bin/sh"),
+    **dict.fromkeys(_SUFFIXES, "bash"),
     ".bash": "bash",
     ".jl": "julia",
     ".js": "node",
@@ -232,7 +232,7 @@ def _choose_interpreter(program: str, text: str, sources: Sources) -> list[str]:
         if shebang:
             # Like Linux, pass everything after the interpreter as a single argument.
             return shebang.split(maxsplit=1)
-    return [_INTERPRETERS.get(_suffix_of(program), "/bin/sh")]
+    return [_INTERPRETERS.get(_suffix_of(program), "bash")]
 
 
 def _may_exist_on_agent(program: str, job: JobRequest) -> bool:

@@ -8,6 +8,7 @@ This module is shipped in an executable zip file, so agents need cloudpickle but
 
 import faulthandler
 import math
+import multiprocessing
 import os
 import pickle
 import select
@@ -352,7 +353,9 @@ def serve_calls(
     faulthandler.enable()
     sys.stdout.reconfigure(line_buffering=True, write_through=False)  # type: ignore[union-attr]
     function, items = load(settings, number, indexes)
-    # So that `multiprocessing` finds the functions of the user's script by their names.
+    # So that `multiprocessing` finds the functions of the user's script by their names. Its other
+    # start methods would import that script, which is not here.
+    multiprocessing.set_start_method("fork", force=True)
     script = sys.modules["__main__"] = ModuleType("__main__")
     unwrapped = getattr(function, "func", function)
     if getattr(unwrapped, "__module__", "") == "__main__" and hasattr(unwrapped, "__globals__"):

@@ -22,7 +22,7 @@ from trimast.jobs.environments.declarations import (
 )
 from trimast.jobs.environments.interpreters import SYSTEM_LIBRARIES, Interpreter, inspect_python
 from trimast.jobs.environments.local_packages import LocalPackages
-from trimast.jobs.environments.wheels import list_installed_files, pack_trimast
+from trimast.jobs.environments.wheels import is_edited, list_installed_files, pack_trimast
 from trimast.process.modules import IMPORT_ROOT
 
 _PROTOCOL_PACKAGES: Final = ("cloudpickle", "dask", "distributed")
@@ -69,6 +69,16 @@ class InstalledPackages:
             # The builds of conda need its libraries, so they cannot be sent as wheels.
             if pin.installed and _read_installer(pin.installed) == "conda":
                 raise CannotDescribe(f"the job needs {name}, which conda has installed")
+
+    def add_edited(self) -> None:
+        """Add the packages whose files the user has changed, in the place of their originals."""
+        for name, distribution in self._installed.items():
+            pin = self._find_pin(name)
+            if pin is None or pin.installed or not self._has_installed_version(name):
+                continue
+            self._contents.depend_on("installed files", *_find_records(name, distribution))
+            if is_edited(distribution):
+                self.add(name)
 
     def add_local_builds(self) -> None:
         """Add packages such as torch 2.4+cpu, which no requirement finds on the default index."""

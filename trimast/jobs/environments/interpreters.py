@@ -1,6 +1,7 @@
 """Finds the Python with which the user runs code, which need not be the one that runs Trimast."""
 
 import os
+import re
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
@@ -75,6 +76,18 @@ def inspect_python(program: str) -> Interpreter | None:
     return Interpreter(
         executable, version, Path(prefix), tuple(os.path.abspath(path) for path in paths if path)
     )
+
+
+def read_virtual_environment(prefix: Path) -> Interpreter | None:
+    """Describe a virtual environment without starting its Python. Return None if it is none."""
+    version = re.search(
+        r"(?m)^version(?:_info)? *= *(3\.\d+)(\.\d+)?", read_script(str(prefix / "pyvenv.cfg"))
+    )
+    if version is None:
+        return None
+    site = prefix / f"lib/python{version[1]}/site-packages"
+    executable = str(prefix / "bin/python")
+    return Interpreter(executable, version[1] + (version[2] or ".0"), prefix, (str(site),))
 
 
 def find_user_python(environments: Iterable[Path]) -> Interpreter:

@@ -43,6 +43,7 @@ from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import (
     BYTES_MAX,
     Wheel,
+    is_edited,
     read_metadata,
     read_wheel,
     repack_installed,
@@ -251,16 +252,17 @@ class PackageOrigins:
 
     def _locate(self, pin: Pin, directory: Path) -> Pin:
         """Return the pin that the user's settings give for a package that is too large to send."""
+        assert pin.installed is not None
+        if is_edited(pin.installed):
+            raise CannotDescribe(
+                f"you have changed the installed {pin.requirement}, which is too large to send;"
+                " reinstall it, move the change into your own code, or use an --image"
+            )
         python = self._choose_python()
         try:
             [package] = self._uv.locate(str(pin.requirement), directory, python)["packages"]
         except Unsatisfiable:
             raise _too_large(pin) from None
-        if "+" not in pin.version:  # A local version explains why the default index lacks it.
-            self._contents.warnings.append(
-                f"the installed {pin.requirement} is too large to send, so agents get the one on"
-                " your index, without any changes of yours"
-            )
         return pin_from_lock(package, directory)
 
     def _send(self, wheel: Wheel) -> None:

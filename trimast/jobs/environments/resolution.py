@@ -156,6 +156,8 @@ class _Resolution:
             self._compile()
         if self._request.imports:
             self._complete()
+        if self._has_own_environment():
+            self._installed.add_edited()
         if self._request.needs:
             self._installed.add_for_workers(self._request.needs)
         # The modules that call an engine import Trimast, and workers import those modules.
@@ -171,6 +173,11 @@ class _Resolution:
         if not contents.python:
             self._require_python(f">=3.{AGENT_MINOR}")
         return contents
+
+    def _has_own_environment(self) -> bool:
+        """Return whether the job stands for a run in the user's environment, unlike a service."""
+        is_known = self._request.interpreter is not None or bool(self._request.needs)
+        return is_known and not self._request.keeps_versions
 
     def _add_entry(self, entry: str) -> None:
         if entry == CURRENT:
@@ -307,6 +314,9 @@ class _Resolution:
                 f" {self._contents.python or '3.6 or later'}; lock again with that version, or"
                 " change --python-version or .python-version"
             ) from None
+        if self._request.interpreter is not None:
+            # A lock allows many versions of Python, and the user has chosen one of them.
+            self._require_python(minor_of(self._choose_python()))
         if len(self._request.requirements) > 1:
             self._releases.add_lock(lock)
         self._add_pylock(locked, project)

@@ -25,6 +25,7 @@ from trimast.jobs.environments.interpreters import (
     is_dedicated,
     is_installed_program,
     is_isolated,
+    read_virtual_environment,
 )
 from trimast.jobs.environments.launchers import list_shell_words, split_shell_words
 from trimast.jobs.environments.programs import PYTHONS
@@ -70,7 +71,7 @@ def add_user_python(job: JobRequest, sources: Sources) -> Sources:
     if paths and (active := _prefer_active_conda(job, sources, paths[0])):
         return active
     if paths and all(is_lock(path) or is_conda_file(path) for path in paths):
-        return sources  # These choose their own Python, and starting the user's takes time.
+        return sources._replace(interpreter=_find_locked_environment(sources, paths))
     is_default = takes_default_packages(job)
     if requirements and is_default:
         is_default = is_unlocked(Path(requirements[0])) and not job.is_long_lived
@@ -84,6 +85,18 @@ def add_user_python(job: JobRequest, sources: Sources) -> Sources:
         imports = interpreter.select_installed(_list_modules(job, sources) - {"trimast"})
         return sources._replace(interpreter=interpreter, imports=imports)
     return _add_undeclared(job, sources)
+
+
+def _find_locked_environment(sources: Sources, declarations: list[Path]) -> Interpreter | None:
+    """Return the user's installation of a lock. Starting its Python would take time."""
+    if any(map(is_conda_file, declarations)):
+        return None
+    directory = sources.project or declarations[0].absolute().parent
+    for prefix in list_environments(directory):
+        is_for_project = prefix.is_relative_to(directory) or is_dedicated(prefix)
+        if is_for_project and (interpreter := read_virtual_environment(prefix)):
+            return interpreter
+    return None
 
 
 def _prefer_active_conda(job: JobRequest, sources: Sources, declaration: Path) -> Sources | None:

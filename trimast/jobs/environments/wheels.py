@@ -6,6 +6,7 @@ import io
 import os
 import zipfile
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from email import message_from_string
 from hashlib import sha256
 from importlib.metadata import Distribution
@@ -167,6 +168,26 @@ def list_installed_files(distribution: Distribution) -> list[str]:
     for module in (distribution.read_text("top_level.txt") or "").split():
         paths += [*root.glob(f"{module}.*"), *root.glob(f"{module}/**/*")]
     return [str(path.relative_to(root)) for path in paths if path.is_file()]
+
+
+def is_edited(distribution: Distribution) -> bool:
+    """Return whether a module or a data file has changed since its installation."""
+    rows = list(csv.reader((distribution.read_text("RECORD") or "").splitlines()))
+    record = next((row[0] for row in rows if row and row[0].endswith("-info/RECORD")), None)
+    if record is None:
+        return False
+    site_packages = str(distribution.locate_file(""))
+    installed_ns = os.stat(f"{site_packages}/{record}").st_mtime_ns
+    for name, digest, *_ in (row for row in rows if len(row) > 1):
+        if not digest.startswith("sha256=") or name.startswith("..") or name.endswith(".pyc"):
+            continue
+        path = f"{site_packages}/{name}"
+        with suppress(FileNotFoundError):  # Distributions and images drop tests and documents.
+            if os.stat(path).st_mtime_ns >= installed_ns:
+                found = base64.urlsafe_b64encode(sha256(Path(path).read_bytes()).digest())
+                if f"sha256={found.decode()}".rstrip("=") != digest.rstrip("="):
+                    return True
+    return False
 
 
 def repack_installed(distribution: Distribution) -> Wheel:

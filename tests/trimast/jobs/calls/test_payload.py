@@ -175,7 +175,7 @@ def test_without_a_project_modules_stay_as_they_were_submitted(tmp_path: Path) -
         "import mine, multiprocessing, sys; from trimast.jobs.calls.payload import pack_calls\n"
         "def inner(n): return mine.double(n), mine.__file__\n"
         "def outer(n):\n"
-        "    with multiprocessing.get_context('fork').Pool(1) as p: return p.apply(inner, [n])\n"
+        "    with multiprocessing.Pool(1) as p: return p.apply(inner, [n])\n"
         "from trimast.jobs.environments.workers import WorkerSetup\n"
         f"sys.stdout.buffer.write(pack_calls(outer, [4], 1, {NO_PROJECT!r}))"
     )

@@ -81,17 +81,12 @@ def test_pip_replaces_a_package_of_conda_in_another_version() -> None:
     assert "beta==2.0" in list_packages(declare("py-beta", {"pip": ["beta==2.0"]}))
 
 
-def test_an_export_of_another_machine_gets_its_versions_with_warnings() -> None:
-    archive = obtain_archive(Request((declare("r-base=4.5=osx_1", channels=("defaults",)),)))
-    assert archive.packages == ["r-base==4.5"]
-    assert "`defaults` is unreachable" in archive.warnings[0]
-    assert "other builds of the same versions" in archive.warnings[1]
-
-
 @pytest.mark.parametrize(
     ("dependency", "channel", "problem"),
     [
         ("r-base=3", "conda-forge", "has no solution"),
+        ("r-base=4.5=osx_1", "conda-forge", "export --no-builds"),
+        ("r-base", "defaults", "`defaults` is unreachable"),
         ("r-base", "nodefaults", "has no solution"),
         ("r-base", "missing", "is unreachable"),
         ("r-base", "https://localhost/t/secret/team", "needs a login"),

@@ -121,7 +121,7 @@ def test_a_shell_script_is_found_in_its_project(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir("tools")
     Path("job.sh").write_text("true")
     job = prepare_submission("--project", "..", "--outputs", "a", "job.sh")
-    assert job.job.to_fields()["command"] == ["/bin/sh", "job.sh"]
+    assert job.job.to_fields()["command"] == ["bash", "job.sh"]
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from tests.harness.clients.python_projects import (
 )
 from tests.harness.clients.submission import prepare_submission
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments import origins
 from trimast.jobs.environments.inputs import OWN_PYTHON
 from trimast.jobs.environments.sources import choose_for_command
 from trimast.jobs.environments.summary_text import describe_summary
@@ -97,6 +98,43 @@ def test_requirements_keep_the_installed_versions_and_are_completed(venv: Path) 
     assert list_planned("main.py") == ["beta==1.0", "delta==1.0", "gamma==1.0"]
     line = describe_summary(plan("main.py").summarize())[-1]
     assert line == f"packages: 3 from requirements.txt (not locked), with Python {OWN_PYTHON}"
+
+
+def edit_beta(venv: Path) -> None:
+    [module] = venv.glob(f"{SITE}/beta*.py")
+    module.unlink()  # It may be a link to uv's cache.
+    module.write_text("VERSION = 'edited'\n")
+
+
+@pytest.mark.parametrize("declaration", ["requirements.txt", "uv.lock"])
+def test_an_edit_of_a_declared_package_travels(venv: Path, declaration: str) -> None:
+    if declaration == "uv.lock":
+        Path("pyproject.toml").write_text(
+            '[project]\nname = "paper"\nversion = "1"\ndependencies = ["beta==1.0"]\n'
+        )
+        run_uv("lock")
+    else:
+        Path(declaration).write_text("beta==1.0")
+    assert list_planned("main.py") == ["beta==1.0"]
+    edit_beta(venv)
+    assert list_planned("main.py") == ["wheels/beta"]
+
+
+def test_an_edit_that_is_too_large_to_send_is_refused(
+    venv: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(origins, "BYTES_MAX", 1)
+    edit_beta(venv)
+    with pytest.raises(BadDescription, match="you have changed the installed beta"):
+        plan("main.py")
+
+
+def test_a_lock_gets_the_python_of_the_environment() -> None:
+    project = '[project]\nname = "paper"\nversion = "1"\nrequires-python = ">=3.11"\n'
+    Path("pyproject.toml").write_text(project)
+    run_uv("lock")
+    write_files(Path(), {".venv/pyvenv.cfg": "version_info = 3.11.2\n"})
+    assert plan("main.py").summarize().python == "3.11"
 
 
 def test_a_local_version_is_kept(venv: Path) -> None:

@@ -125,11 +125,10 @@ class EnvironmentFile:
         # The builds in an export are those of its author's platform and channels.
         records = await solve([_replace_field(spec, "build", "*") for spec in specs])
         replaced = [spec for spec in specs if not any(map(spec.matches, records))]
-        self._contents.warnings.append(
+        raise CannotDescribe(
             f"{self._path.name} names builds that cannot be installed on {PLATFORM}, such as"
-            f" {replaced[0]}; the job gets other builds of the same versions"
+            f" {replaced[0]}; to accept other builds, write it with `conda env export --no-builds`"
         )
-        return records
 
     async def _list_channels(self, gateway: rattler.Gateway) -> list[str]:
         """Return the URLs of the channels, in the order of their priority."""
@@ -137,16 +136,15 @@ class EnvironmentFile:
         if _NO_DEFAULTS not in names:
             names += self._settings.channels or ["conda-forge"]
         urls = [url for name in names if name != _NO_DEFAULTS for url in self._locate(name)]
-        # Many networks block Anaconda's own channels. No other channel is ever replaced.
+        # Many networks block Anaconda's own channels.
         of_anaconda = [url for url in urls if url in channels.ANACONDA_CHANNELS]
         try:
             await gateway.query(of_anaconda, [rattler.Subdir("noarch")], ["pip"], recursive=False)
         except GatewayError:
-            self._contents.warnings.append(
-                "the channel `defaults` is unreachable, so its packages come from conda-forge"
-            )
-            # It comes last, so that it hides no package of a later channel.
-            return [url for url in urls if url not in of_anaconda] + self._locate("conda-forge")
+            raise CannotDescribe(
+                f"the channel `defaults` is unreachable; in {self._path.name}, replace it with"
+                " `conda-forge` and `nodefaults`, or set `default_channels` to a mirror"
+            ) from None
         return urls
 
     async def _pin_channel(
