@@ -477,7 +477,9 @@ def _mount_api(
         AgentRoutes(),
         ActionRoutes(),
         FrameworkRoutes(),
-        *build_job_routes(changes, content_quorum.hold, replica.policy.read, leader.channels),
+        *build_job_routes(
+            changes, content_quorum.hold, leader.cipher, replica.policy.read, leader.channels
+        ),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         ResultRoutes(sandboxes.reads),

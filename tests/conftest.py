@@ -34,6 +34,7 @@ from tests.harness.orphans import reap_orphans
 from tests.harness.shards import Shard
 from tests.harness.wheel import install_wheel
 from tests.tiers import Tier, can_contain, find_tier
+from trimast.jobs.variables import describes_machine, is_credential
 
 settings.register_profile(
     "trimast", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -104,6 +105,14 @@ def installed_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session", autouse=True)
 def no_logins(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["TRIMAST_CLUSTERS"] = str(tmp_path_factory.mktemp("logins"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_credentials() -> None:
+    """Every submission would name the credentials of whoever runs the tests."""
+    for name, value in list(os.environ.items()):
+        if is_credential(name, value) and not describes_machine(name, value):
+            del os.environ[name]
 
 
 def pytest_configure() -> None:

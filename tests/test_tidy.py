@@ -67,6 +67,7 @@ MAY_IMPORT = {
         "trimast.process.system_calls",
         "trimast.process.user_paths",
         "trimast.model.ids",
+        "trimast.model.jobs.placeholder_files",
         "trimast.model.jobs.start_error",
         "trimast.model.value",
     },

@@ -81,6 +81,7 @@ from trimast.agent.core.tasks.exceeded_limits import on_disk_exceeded
 from trimast.agent.core.tasks.exits import (
     on_disk_was_full,
     on_exit_observed,
+    on_omitted_file_read,
     on_process_exited,
     on_process_missing,
     on_process_vanished,
@@ -226,6 +227,8 @@ class Agent(Struct):
                 return on_gpus_checked(state, event)
             case ev.DiskWasFull():
                 return on_disk_was_full(state, event)
+            case ev.OmittedFileRead():
+                return on_omitted_file_read(state, event)
             case ev.DiskSpaceChanged():
                 return on_disk_space_changed(state, event)
             case ev.HealthChanged():

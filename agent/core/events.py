@@ -11,6 +11,7 @@ from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
 from trimast.model.jobs.checkpoints import TakenCheckpoint
+from trimast.model.jobs.placeholder_files import PlaceholderRead
 from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import NO_SUMMARY, RunSummary
 from trimast.model.value import Value
@@ -190,6 +191,14 @@ class MemoryExceeded(Value):
     limit: int | None
     usage: int
     peak: int
+
+
+class OmittedFileRead(Value):
+    """The task of a job has read a placeholder. Its termination follows."""
+
+    key: TaskKey
+    fence: int
+    read: PlaceholderRead
 
 
 class ProcessExited(Value):
@@ -430,6 +439,7 @@ AgentEvent = (
     | ProcessMissing
     | DiskExceeded
     | DiskWasFull
+    | OmittedFileRead
     | DiskSpaceChanged
     | HealthChanged
     | StallChanged

@@ -45,6 +45,7 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
             | ev.StartFailed()
             | ev.DiskExceeded()
             | ev.DiskWasFull()
+            | ev.OmittedFileRead()
             | ev.VolumesLinked()
         ):
             return [held for held in _held(state, [event.key]) if held.fence == event.fence]

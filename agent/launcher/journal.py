@@ -19,6 +19,7 @@ from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Lease, Shortage, Totals
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.placeholder_files import PlaceholderRead
 from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 from trimast.process.durable_files import sync_directory, write_all
@@ -62,6 +63,7 @@ class LaunchEnded(Value, tag=True):
     errno: int | None = None
     start_error: StartError | None = None
     shortage: Shortage | None = None
+    placeholder_read: PlaceholderRead | None = None
 
     def __post_init__(self) -> None:
         if self.phase not in _FINAL_PHASES:
@@ -108,6 +110,7 @@ def ended_record(launch: Launch) -> Record:
         totals=launch.totals,
         errno=launch.errno,
         start_error=launch.start_error,
+        placeholder_read=launch.placeholder_read,
         shortage=launch.shortage,
     )
 
@@ -256,6 +259,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
             launch.signal = record.signal
             launch.totals = record.totals
             launch.shortage = record.shortage
+            launch.placeholder_read = record.placeholder_read
         case LaunchForgotten():
             launches.pop(record.launch, None)
 

@@ -19,6 +19,7 @@ from trimast.agent.launcher.messages import (
 )
 from trimast.agent.launcher.processes import open_if_same, process_facts
 from trimast.model.ids import JOBS, LaunchId
+from trimast.model.jobs.placeholder_files import PlaceholderRead
 from trimast.model.jobs.start_error import StartError
 from trimast.process.system_calls import pidfd_open
 
@@ -92,6 +93,7 @@ class Launch(Struct):
             because its environment may contain secrets.
         shortage: Set if its writes may have failed because the disk was full.
         lease: Set if it may run only for a limited time.
+        placeholder_read: Set if it has read a placeholder. It then counts as killed.
     """
 
     name: LaunchId
@@ -120,6 +122,7 @@ class Launch(Struct):
     start_error: StartError | None = None
     shortage: Shortage | None = None
     lease: Lease | None = None
+    placeholder_read: PlaceholderRead | None = None
     decode_failure: Callable[[bytes], StartFailure] = StartFailure.decode
 
     def __repr__(self) -> str:
@@ -181,6 +184,7 @@ def report_of(launch: Launch) -> TaskReport:
         errno=launch.errno,
         start_error=launch.start_error,
         lease=launch.lease,
+        placeholder_read=launch.placeholder_read,
     )
 
 

@@ -15,6 +15,7 @@ from msgspec import Struct
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds, Usage
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.placeholder_files import PlaceholderRead
 from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 
@@ -175,6 +176,7 @@ class StartTask(Value, tag=True):
         umask: None for the launcher's.
         lease: Set for a task that starts and runs only as `RenewLease` allows.
         stdin: A file at the top of `directory`, or "" for none.
+        has_placeholders: True if a sidecar of `directory` lists placeholders to watch.
     """
 
     launch: LaunchId
@@ -205,6 +207,7 @@ class StartTask(Value, tag=True):
     umask: int | None = None
     lease: Lease | None = None
     stdin: str = ""
+    has_placeholders: bool = False
 
     @property
     def survives_oom(self) -> bool:
@@ -404,6 +407,7 @@ class TaskReport(Value, tag=True):
     errno: int | None = None
     start_error: StartError | None = None
     lease: Lease | None = None
+    placeholder_read: PlaceholderRead | None = None
 
 
 class ExecReport(Value, tag=True):

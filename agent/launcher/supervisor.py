@@ -35,6 +35,7 @@ from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import LaunchPhase, SignalTask, StartTask, TaskReport
 from trimast.agent.launcher.oom_kills import OomKillCounter
 from trimast.agent.launcher.orphans import OrphanExit, Orphans
+from trimast.agent.launcher.placeholders import PlaceholderWatch
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.processes import (
     has_in_environment,
@@ -90,6 +91,7 @@ class Supervisor:
         self._lingering: list[Launch] = []
         self._stops: dict[LaunchId, Stop] = {}
         self._oom_kills = OomKillCounter()
+        self._placeholders = PlaceholderWatch()
         self._to_resize: dict[LaunchId, Bounds] = {}
         self.launches = journal.launches
         self.live = 0
@@ -138,6 +140,8 @@ class Supervisor:
     def _watch(self, launch: Launch) -> None:
         """Watch a process that is not our child, if it still exists."""
         is_same_boot = launch.boot_id == self._boot_id
+        if launch.is_of_job and is_same_boot:
+            self._watch_placeholders(launch.name, launch.directory, has_gap=True)
         handle: int | None = None
         if is_same_boot:
             handle = open_if_same(launch.pid, launch.start_ticks)
@@ -287,6 +291,9 @@ class Supervisor:
     # Starting.
 
     def start_all(self, orders: list[StartTask]) -> None:
+        for order in orders:
+            if order.has_placeholders:
+                self._watch_placeholders(order.launch, order.directory)
         for launch in self._starter.start_all(orders):
             self.launches[launch.name] = launch
             if not launch.is_live:
@@ -295,6 +302,31 @@ class Supervisor:
             self.live += 1
             self._selector.register(launch.handle, selectors.EVENT_READ, launch)
             self._selector.register(launch.errors, selectors.EVENT_READ, launch)
+
+    # Placeholders.
+
+    def _watch_placeholders(self, name: LaunchId, sandbox: str, *, has_gap: bool = False) -> None:
+        self._placeholders.begin(name, sandbox, has_gap=has_gap)
+        events = self._placeholders.events
+        if events != -1 and events not in self._selector.get_map():
+            self._selector.register(events, selectors.EVENT_READ, self._placeholders)
+
+    def _kill_readers(self) -> None:
+        """Kill the tasks that have read a placeholder."""
+        for name, read in self._placeholders.read_events():
+            launch = self.launches[name]
+            if launch.placeholder_read is None and not launch.mark:
+                launch.placeholder_read = read
+                if launch not in self._exited and launch not in self._exiting:
+                    self.signal(SignalTask(name, signal.SIGKILL, ""))
+
+    def _end_placeholders(self, launch: Launch) -> None:
+        """Let a task that has read a placeholder count as killed, whatever its exit code is."""
+        unnoticed = self._placeholders.end(launch)
+        launch.placeholder_read = launch.placeholder_read or unnoticed
+        if launch.placeholder_read is not None and launch.phase is LaunchPhase.ENDED:
+            launch.exit_code = None
+            launch.signal = int(signal.SIGKILL)
 
     # Exits.
 
@@ -376,8 +408,10 @@ class Supervisor:
 
     def read_exits(self) -> list[Launch]:
         """Read the exit status of the tasks that have exited, and return their launches."""
+        self._kill_readers()  # The events of a task precede its exit.
         for launch in self._exited:
             self._read_exit(launch)
+            self._end_placeholders(launch)
         return list(self._exited)
 
     def record_exits(self) -> None:

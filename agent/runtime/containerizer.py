@@ -11,6 +11,7 @@ ContainerEvent = (
     ev.ProcessStarted
     | ev.ImageIdentified
     | ev.DiskWasFull
+    | ev.OmittedFileRead
     | ev.ExitObserved
     | ev.ProcessPaused
     | ev.ProcessFrozen

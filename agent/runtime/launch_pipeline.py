@@ -35,6 +35,7 @@ from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.job_inputs import classify_store_error
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, PATIENCE_S, StartWait
+from trimast.agent.sandbox.placeholders import create_placeholders
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import VolumeMissing
 from trimast.auth.principal import current_user, working_for
@@ -42,6 +43,7 @@ from trimast.model.command import Uri
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resource_kind import volumes_in
 from trimast.model.status_update import (
@@ -295,6 +297,8 @@ class LaunchFetcher:
         if order.checkpoint is not None:
             assert self._checkpoints is not None
             await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)
+        if order.has_uri(PLACEHOLDER_LIST):
+            await asyncio.to_thread(create_placeholders, sandbox, owner)
         checkpoint = "" if order.checkpoint is None else order.checkpoint.directory
         await asyncio.to_thread(record_input, sandbox, checkpoint)
         self._sandboxes.mark_input(sandbox)

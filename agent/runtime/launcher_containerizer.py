@@ -17,6 +17,7 @@ from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import (
     DiskWasFull,
+    OmittedFileRead,
     ProcessFrozen,
     ProcessPaused,
     ProcessStarted,
@@ -592,6 +593,8 @@ class LauncherContainerizer:
         end = termination_event(run, report, held.order.directory, self._secrets)
         if full_disk := self.find_full_disk(run):
             self._on_event(DiskWasFull(*run, full_disk))
+        if read := report.placeholder_read:
+            self._on_event(OmittedFileRead(*run, read))
         self._containers.set_exit_time(run, report.totals.exited_s)
         if held.is_reported or not report.pid:
             self._submit(run, end)

@@ -52,12 +52,7 @@ from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMa
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.jobs.gangs import split_peer
 from trimast.model.jobs.info import JOBS
-from trimast.model.jobs.sandbox_paths import (
-    CWD_VARIABLE,
-    PIPES_VARIABLE,
-    STDIN_FILE,
-    names_own_streams,
-)
+from trimast.model.jobs.sandbox_paths import CWD_VARIABLE, PLACEHOLDER_LIST, STDIN_FILE
 from trimast.model.resource_kind import volumes_in
 from trimast.model.task import has_image
 from trimast.model.value import Value
@@ -302,6 +297,7 @@ class LaunchPreparer:
             umask=None if has_image(order.task) else umask,
             lease=Lease() if order.needs_lease else None,
             stdin=f"{sandbox}/{STDIN_FILE}" if order.has_uri(STDIN_FILE) else "",
+            has_placeholders=order.has_uri(PLACEHOLDER_LIST),
         )
         if self._has_cgroups():
             start = replace(start, cgroup=cgroup_name(launch), bounds=bounds)
@@ -360,7 +356,8 @@ class LaunchPreparer:
         if has_files and has_image(order.task):
             # The relay would open the files as the user of podman, not as that of the task.
             raise CannotStart("a task with an image cannot have `output` or `error`")
-        has_pipes = _needs_pipes(order)
+        # `> /dev/stderr` would truncate a file. podman gives a container pipes itself.
+        has_pipes = order.key.framework_id == JOBS and not has_image(order.task)
         if not has_files and not options.has_stdin and not has_pipes:
             return None
         socket = self._terminals.input_socket(launch) if options.has_stdin else ""
@@ -451,16 +448,6 @@ def _check_cwd(order: StartProcess, user: User | None) -> None:
             ) from None
         except OSError as error:
             raise CannotStart(f"cannot enter its directory {cwd}: {error.strerror}") from None
-
-
-def _needs_pipes(order: StartProcess) -> bool:
-    """Return whether a task may open its streams by name, which would truncate their files."""
-    command = order.task.command
-    if order.key.framework_id != JOBS or has_image(order.task):
-        return False  # podman gives a container pipes.
-    if PIPES_VARIABLE in dict(command.environment):
-        return True
-    return any(map(names_own_streams, (command.value, *command.arguments)))
 
 
 def _find_home(order: StartProcess, user: User | None) -> str:

@@ -26,6 +26,7 @@ from trimast.model.jobs.patterns import (
     is_within_outputs,
     matches_output,
 )
+from trimast.model.jobs.placeholder_files import PLACEHOLDER_SIDECAR, is_placeholder
 from trimast.model.jobs.sandbox_paths import (
     KNOWN_HIDDEN_RESULTS,
     RESULT_FILE,
@@ -80,6 +81,8 @@ class Sidecar(StrEnum):
     """The patterns of the job's `outputs`."""
     INPUT = ".input"
     """The stamp of each copy of input, or a `FileSet` of many, until those are deleted."""
+    PLACEHOLDERS = PLACEHOLDER_SIDECAR
+    """The placeholders that the launcher watches."""
     CHECKPOINT = ".checkpoint"
     """The contents of the checkpoint directory at the start of the task."""
     DELETED_INPUT = ".deleted"
@@ -200,6 +203,8 @@ class Contents(Struct, frozen=True):
 
     def kind_of(self, path: str, info: os.stat_result) -> FileKind:
         """Classify a file. An input that the task has changed is like any file that it wrote."""
+        if is_placeholder(info):  # The task may have moved it.
+            return FileKind.INPUT
         is_result = self.is_result_name(path)
         if is_result and self.outputs and not self._is_result_file(path):
             return FileKind.RESULT

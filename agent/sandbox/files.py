@@ -16,11 +16,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from trimast.agent.core.container_ids import fence_of
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
+from trimast.model.jobs.placeholder_files import is_placeholder
 from trimast.process.user_paths import check_hard_link, open_beneath, open_directory
 
 PATH_CHARS_MAX: Final = 8192
@@ -155,6 +156,7 @@ def list_directory(
 
 def open_file(resolved: SandboxPath) -> tuple[int, int]:
     """Open a regular file, and return its descriptor and size. Raises OSError (EISDIR, EINVAL)."""
+    _refuse_placeholder(resolved)
     file = _open(resolved, os.O_RDONLY)
     try:
         info = os.fstat(file)
@@ -167,6 +169,17 @@ def open_file(resolved: SandboxPath) -> tuple[int, int]:
         os.close(file)
         raise
     return file, info.st_size
+
+
+def _refuse_placeholder(resolved: SandboxPath) -> None:
+    """Raise OSError for a placeholder, since to open it would fail its task."""
+    parent, _, name = resolved.below.rpartition("/")
+    directory = _open(replace(resolved, below=parent), os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if name and is_placeholder(os.stat(name, dir_fd=directory, follow_symlinks=False)):
+            raise OSError(errno.EINVAL, "A placeholder for a file that was not sent")
+    finally:
+        os.close(directory)
 
 
 def _is_file(resolved: SandboxPath) -> bool:

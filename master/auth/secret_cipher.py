@@ -2,16 +2,19 @@
 
 import fcntl
 import hmac
+import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from trimast.auth.identity_directory import TlsFilesRefused, write_private
+from trimast.master.registry.jobs.variables import VariableSet
 from trimast.model.agent_link import Order, RunTask, TaskSecret
 from trimast.model.jobs.gangs import NODE_KEY
+from trimast.model.jobs.variables import INHERITED_SECRET
 
 if TYPE_CHECKING:  # A master without TLS imports `cryptography` only when a secret is used.
     from trimast.auth.authority import Seal
@@ -59,11 +62,28 @@ class SecretCipher:
         """Return the plain value. Raises NoSecretsKey, TlsFilesRefused."""
         return self._seal(create=False).open(sealed)
 
+    def encrypt_variables(self, user: str, variables: Mapping[str, str]) -> VariableSet:
+        """Return the set with these variables of a user. Raises NoSecretsKey."""
+        seal = self._seal(create=self._may_create)
+        text = json.dumps(variables, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+        signed = f"trimast variables {json.dumps(user)} {text}".encode()
+        return VariableSet(hmac.digest(seal.key, signed, "sha256"), user, seal.close(text.encode()))
+
+    def decrypt_variables(self, variables: VariableSet) -> dict[str, str]:
+        """Return the mapping of a set. Raises NoSecretsKey, TlsFilesRefused."""
+        return dict(json.loads(self.decrypt(variables.sealed)))
+
     def decrypt_order(self, order: Order) -> Order:
         """Return the order with the plain values of its secrets, or with their errors."""
         if not isinstance(order, RunTask) or not order.secrets:
             return order
-        return replace(order, secrets=tuple(map(self._decrypt, order.secrets)))
+        secrets = []
+        for secret in map(self._decrypt, order.secrets):
+            if secret.name == INHERITED_SECRET and not secret.error:
+                order = _with_variables(order, json.loads(secret.value))
+            else:
+                secrets.append(secret)
+        return replace(order, secrets=tuple(secrets))
 
     def _decrypt(self, secret: TaskSecret) -> TaskSecret:
         if secret.error:
@@ -109,6 +129,19 @@ class SecretCipher:
             raise NoSecretsKey(f"{self._file} must have {KEY_BYTES} bytes, not {len(key)}")
         self._key = key
         return key
+
+
+def _with_variables(order: RunTask, inherited: Mapping[str, str]) -> RunTask:
+    """Return an order whose task has these variables, unless it sets them itself.
+
+    They count as `secret_variables`, so that the agent does not write them to its disk.
+    """
+    command = order.task.command
+    taken = {*dict(command.environment), *order.options.secret_variables}
+    added = {name: value for name, value in inherited.items() if name not in taken}
+    command = replace(command, environment=(*added.items(), *command.environment))
+    options = replace(order.options, secret_variables=(*order.options.secret_variables, *added))
+    return replace(order, task=replace(order.task, command=command), options=options)
 
 
 def _create_key(path: Path) -> None:

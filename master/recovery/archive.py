@@ -102,7 +102,7 @@ class ArchiveWriter:
         self._read_audit_log = read_audit_log
         self._header = header
         self._snapshot = snapshot
-        is_needed = snapshot.header.authorities or snapshot.secrets
+        is_needed = snapshot.header.authorities or snapshot.secrets or snapshot.variables
         # In a backup that is not encrypted, the key would reveal the secrets.
         self._seal_key: bytes | None = None
         if is_needed and snapshot.backups.recipient:

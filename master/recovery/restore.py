@@ -278,6 +278,9 @@ def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
     )
     for key, secret in list(backup.state.secrets.items()):
         backup.state.secrets[key] = replace(secret, sealed=seal.close(old_seal.open(secret.sealed)))
+    sets = backup.state.jobs.variables.sets
+    for digest, variables in list(sets.items()):
+        sets[digest] = replace(variables, sealed=seal.close(old_seal.open(variables.sealed)))
     for digest, token in list(access.tokens.items()):
         if token.template is not None:
             sealed_key = seal.close(old_seal.open(token.template.sealed_key))

@@ -27,6 +27,7 @@ from trimast.master.registry.jobs.checkpoint_table import Lineage
 from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.jobs.outbox import Drop, Notification, add_notification
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
+from trimast.master.registry.jobs.variables import VariableSet
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
@@ -247,6 +248,9 @@ class RegistrySnapshot:
     dropped_notifications: list[Drop] = _listed(
         lambda s: s.jobs.dropped_notifications,
         lambda s, drop: s.jobs.dropped_notifications.append(drop),
+    )
+    variables: list[VariableSet] = _listed(
+        lambda s: s.jobs.variables.sets.values(), lambda s, record: s.jobs.variables.put(record)
     )
 
 

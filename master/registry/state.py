@@ -174,7 +174,7 @@ class RegistryState:
 
     def __post_init__(self) -> None:
         jobs = self.jobs
-        tables = (jobs.attempts, jobs.checkpoints, jobs.manifests, jobs.census)
+        tables = (jobs.attempts, jobs.checkpoints, jobs.manifests, jobs.variables, jobs.census)
         for part in (self, jobs, *tables, self.requests):
             for name in get_annotations(type(part)):
                 setattr(part, name, undoable(getattr(part, name), self.changes))

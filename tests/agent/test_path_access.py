@@ -45,7 +45,7 @@ REVIEWED: Final = {
     "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
         runtime/preparation:_grant_access sandbox/contents:write_sidecar
-        sandbox/contents:read_sidecar
+        sandbox/contents:read_sidecar launcher/placeholders:begin
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
         sandbox/sandboxes:owner_of sandbox/volumes:_hand_over checkpoints/listing:open
     """,
@@ -63,7 +63,7 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
-        sandbox/fetcher/sandbox_tree:symlink
+        sandbox/fetcher/sandbox_tree:symlink sandbox/placeholders:create_placeholders
         results/copy_writer:_write_file checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,
     "It runs as the user of the task.": """

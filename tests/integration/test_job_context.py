@@ -1,9 +1,12 @@
 """A job runs in its user's world, and is the same job from any clone."""
 
+import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +15,7 @@ import pytest
 from tests.harness.clients.python_projects import write_files
 from tests.harness.cluster.joined_cluster import PROGRAM_TIMEOUT_S, TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
+from trimast.local.processes import launchers_under
 
 BERLIN = "export TZ=Europe/Berlin LANG=de_CH.UTF-8; umask 077"
 FILES = {
@@ -84,22 +88,74 @@ def test_a_job_keeps_the_c_locale_of_its_user(clone: Clone) -> None:
     assert clone.run("LANG=C trimast run -- sh -c 'printf é | wc -m'") == "2\n"
 
 
-def test_data_and_variables_give_the_results_of_this_machine(clone: Clone) -> None:
-    assert "--file data" in clone.run("trimast run total.py", code=2)
+def test_a_job_that_reads_omitted_data_fails_once_with_the_remedy(clone: Clone) -> None:
+    (clone.directory / "wait.sh").write_text("cat data/a.csv; sleep 3600")
+    error = clone.run("trimast run --name waits --retries 3 wait.sh", code=1)
+    assert "it has read data/a.csv" in error
+    [attempt] = json.loads(clone.run("trimast job attempts --json waits"))
+    assert (attempt["reason"], attempt["last_error_line"]) == ("file_omitted", "data")
+    assert "`send data`" in clone.run("trimast run -- sh -c 'cat data/* | wc -l'", code=1)
     assert clone.run("echo send data > .trimast-answers; trimast run total.py") == "42\n"
+
+
+def test_old_output_is_no_obstacle_and_no_result(clone: Clone) -> None:
+    command = "trimast run --fetch -- sh -c 'echo $N > data/a.csv; cat data/a.csv'"
+    assert clone.run(f"N=1 {command}; N=5 {command}; cat data/*") == "1\n5\n5\n2"
+
+
+@pytest.mark.parametrize("victim", ["agent", "launcher"])
+def test_a_read_is_noticed_after_a_crash(cluster: JoinedCluster, clone: Clone, victim: str) -> None:
+    gate = clone.directory.with_name("gate")
+    script = f"echo ready; until test -e {gate}; do sleep 0.05; done; cat data/b.csv; rm {gate}"
+    clone.run(f"trimast submit --name {victim} -- sh -c '{script}'")
+    assert eventually(lambda: cluster.run("logs", "--partial", victim, user="ada") == "ready\n")
+    machine = cluster.machines[-1]
+    cluster.kill(machine, "agent")
+    if victim == "launcher":
+        for launcher in launchers_under(machine):
+            os.kill(launcher.pid, signal.SIGKILL)
+    gate.touch()
+    if victim == "launcher":
+        assert eventually(lambda: not gate.exists())
+    cluster.revive(machine, "agent")
+    assert "it has read data/b.csv" in clone.run(f"trimast job wait {victim}", code=1)
+
+
+def test_variables_reach_the_task_and_no_disk(cluster: JoinedCluster, clone: Clone) -> None:
     assert clone.run("STEPS=1000 trimast run job.sh") == "1000\n"
+    value = uuid.uuid4().hex
+    script = f"MODEL={value} trimast run --name fit2 --time-limit 1h -- sh -c 'echo ${{#MODEL}}'"
+    assert clone.run(script) == "32\n"
+    assert value not in cluster.run("job", "show", "--json", "fit2", user="ada")
+    files = (path for machine in cluster.machines for path in machine.rglob("*") if path.is_file())
+    assert [path for path in files if value.encode() in path.read_bytes()] == []
 
 
-def test_an_engine_asks_too(clone: Clone) -> None:
+def test_a_file_on_stdin_becomes_the_input(clone: Clone) -> None:
+    clone.run("seq 3 > rows; trimast submit --wait --name counts -- wc -l < rows")
+    assert clone.run("trimast logs counts") == "3\n"
+    loop = "while read n; do trimast submit --wait --name n$n -- wc -l; done < rows"
+    assert clone.run(f"{loop} >&2; trimast logs n1; trimast logs n3") == "0\n0\n"
+
+
+def test_a_computed_path_of_stderr_erases_nothing(clone: Clone) -> None:
+    script = "echo a; echo b > /dev/std$(echo out); echo c >&2; echo d > /dev/std$(echo err)"
+    assert clone.run(f"trimast run -- sh -c '{script}' 2>log; tail -n 2 log") == "a\nb\nc\nd\n"
+
+
+def test_an_engine_follows_the_same_rule(clone: Clone) -> None:
     (clone.directory / "fit.py").write_text(
-        "import os, sys\nfrom trimast import jobs\n"
-        "def count(_): return len(os.listdir('data')), os.getenv('SEED'), os.getenv('TZ')\n"
-        "print(*jobs.map(count, [0], python=sys.executable))"
+        "import multiprocessing, os, sys\nfrom trimast import jobs\n"
+        "def read(name): return int(open(f'data/{name}').read() or 0)\n"
+        "def total(_):\n"
+        "    with multiprocessing.Pool(2) as pool: parts = pool.map(read, os.listdir('data'))\n"
+        "    return sum(parts), os.getenv('SEED'), os.getenv('TZ')\n"
+        "print(*jobs.map(total, [0], python=sys.executable))"
     )
     command = f"{BERLIN}; SEED=7 {sys.executable} fit.py"
     assert "send data" in clone.run(command, code=1)
     output = clone.run(f"echo send data > .trimast-answers; {command}")
-    assert output == "(2, '7', 'Europe/Berlin')\n"
+    assert output == "(42, '7', 'Europe/Berlin')\n"
 
 
 def test_a_second_clone_submits_the_same_jobs(cluster: JoinedCluster, clone: Clone) -> None:

@@ -23,6 +23,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import SLURM_MAIL
 from trimast.model.jobs.items import FIELDS_BYTES_MAX, JobItems
 from trimast.model.jobs.names import LAST, spell_key
+from trimast.model.jobs.variables import INHERITED_FIELD
 from trimast.net.client.api_client import (
     ABSENT_AGENT_STATES,
     ELECTION_MAX_S,
@@ -55,17 +56,22 @@ from trimast.net.client.responses import (
     Submission,
     TaskUsage,
 )
-from trimast.net.errors import ClusterError, NoLeader, NotFound
+from trimast.net.errors import ClusterError, InvalidRequest, NoLeader, NotFound
 lazy from trimast.jobs.context import add_context
 lazy from trimast.jobs.errors import JobFailed
-lazy from trimast.jobs.needs.settlement import settle_needs
 lazy from trimast.jobs.parameters import check_destinations
 lazy from trimast.jobs.slurm.runtime import add_slurm_commands
+lazy from trimast.jobs.variables import add_variables
 lazy from trimast.model.jobs.bodies import pack_job
 
 MARK_TIMEOUT_S: Final = 3.0
 ROLLOUT_POLL_MS: Final = 500
 """A rollout can become complete by the passing of time alone."""
+
+_NO_VARIABLES: Final = (
+    "the job gets none of your variables, so name them with --env, or pass --clean: the leader is"
+    " not upgraded"
+)
 
 
 class JobApi:
@@ -100,14 +106,22 @@ class JobApi:
         body, summary = self.prepare(job)
         body = fit_body(body)
         notify(summary)
-        submission: Submission = self.api.write(
-            "POST", "/v1/jobs", body, check_index=check_index, owner=owner
-        )
+        return self.send(body, check_index=check_index, owner=owner)
+
+    def send(self, body: Mapping[str, Any], **query: object) -> Submission:
+        """Submit a prepared job. A leader that does not know its inherited variables gets none."""
+        try:
+            submission: Submission = self.api.write("POST", "/v1/jobs", body, **query)
+        except InvalidRequest:
+            if not body.get(INHERITED_FIELD):
+                raise
+            # `prepare` has validated the variables, so any other error is raised again.
+            rest = {name: value for name, value in body.items() if name != INHERITED_FIELD}
+            submission = self.api.write("POST", "/v1/jobs", rest, **query)
+            submission["notes"] = [*submission.get("notes", ()), _NO_VARIABLES]
         return submission
 
-    def prepare(
-        self, job: JobRequest | Mapping[str, Any], *, may_ask: bool = True
-    ) -> tuple[dict[str, Any], Summary]:
+    def prepare(self, job: JobRequest | Mapping[str, Any]) -> tuple[dict[str, Any], Summary]:
         """Plan and upload a job. Return it as the masters take it. Raises BadDescription."""
         check_description(job.to_fields() if isinstance(job, JobRequest) else job)
         if not isinstance(job, JobRequest):
@@ -118,7 +132,7 @@ class JobApi:
         job = adopt_launcher_options(job)
         plan = make_plan(job, choose_for_command(job))
         if not job.inherits_environment:
-            plan = settle_needs(plan, may_ask=may_ask)
+            plan = add_variables(plan)
         plan = upload_plan(self.api, plan)
         summary = plan.summarize()
         body = add_context(_add_node_commands(plan.job)).to_body()

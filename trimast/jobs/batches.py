@@ -103,7 +103,10 @@ class _Submitter:
     def _send_bodies(self, bodies: Sequence[dict[str, Any]]) -> Iterable[Outcome]:
         if len(bodies) > 1 and self._outage is None:
             try:
-                return _post_batch(self._client.api, bodies)
+                outcomes = _post_batch(self._client.api, bodies)
+                if not all(isinstance(outcome, InvalidRequest) for outcome in outcomes):
+                    return outcomes
+                # No job was submitted. `JobApi.send` may know the remedy.
             except InvalidRequest:
                 pass  # No job was submitted, because one is not JSON.
             except ClusterError as error:
@@ -115,11 +118,10 @@ class _Submitter:
         if self._outage is not None:
             return self._outage
         try:
-            submission: Submission = self._client.api.write("POST", "/v1/jobs", body)
+            return self._client.send(body)
         except ClusterError as error:
             self._note_outage(error)
             return error
-        return submission
 
     def _note_outage(self, error: Exception) -> None:
         if isinstance(error, NoLeader | OutcomeUnknown):

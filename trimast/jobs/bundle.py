@@ -17,7 +17,6 @@ from trimast.jobs.environments.layout import (
     is_reserved,
 )
 from trimast.jobs.environments.redacted_files import redact_files
-from trimast.jobs.mentions import list_mentioned_names, walk_mentioned
 from trimast.jobs.packs import LocalFile, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
@@ -196,22 +195,19 @@ def _select(
     _check_count(entries.values())
     check_reserved_paths(job, given, entries.keys())
     omissions = [omission for omission in omissions if not _is_empty_directory(omission)]
-    ignored = _list_ignored_directories(project.omissions)
-    if given is not None and ignored:
-        mentioned = list_mentioned_names(job.words, entries.values())
+    if given is not None:
         # A program that works here may write to a directory such as results/ without creating it.
-        for path in (path for top in ignored for path in walk_mentioned(top, mentioned)):
+        for path in _list_ignored_directories(project.omissions):
             entry = describe_empty_directory(path, given.resolve())
             if names.validate(entry) is None and not is_reserved(job, given, entry.name):
                 entries.setdefault(entry.name, entry)
-        used = {path for path in ignored if os.path.basename(path) in mentioned}
-        omissions = [each._replace(is_mentioned=each.path in used) for each in omissions]
     selection = Selection(list(entries.values()), omissions)
     given_paths = set(map(str, paths))
     if checkpoint := entries.get(find_checkpoint_path(job, given)):
         selection = _without_checkpoint(selection, checkpoint, paths)
     direct = {entry.name for entry in named if entry.path in given_paths}
-    return redact_files(selection, declarations, direct)
+    selection = redact_files(selection, declarations, direct)
+    return selection._replace(has_only_sources=project.has_only_sources)
 
 
 def _list_ignored_directories(omissions: Iterable[Omission]) -> list[str]:

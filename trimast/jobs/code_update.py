@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple
 from trimast.jobs.description import NONE, BadDescription, validate_utf8
 from trimast.jobs.environments.sources import Sources, choose_for_command
 from trimast.jobs.environments.summary import Summary
-from trimast.jobs.needs.settlement import settle_needs
 from trimast.jobs.plan import Plan, make_plan
 from trimast.jobs.project import find_project_root
 from trimast.jobs.provenance import collect_provenance, describe_checkout, has_commit
@@ -86,10 +85,8 @@ def _upload(api: ApiClient, base: RetryBase, job: JobRequest, sources: Sources) 
         job = job._replace(files=[*job.files, job.words[-1]])
     # The job keeps its command, which is needed here only to find the tools that it calls.
     job = job._replace(command=base["fields"].get("command"))
-    if not job.inherits_environment:  # It also keeps its variables, so there is nothing to ask.
-        job = job._replace(clean=True)
     plan = make_plan(job, Sources(sources.project, sources.requirements))
-    return upload_plan(api, settle_needs(plan))
+    return upload_plan(api, plan)
 
 
 def _check_directory(base: RetryBase, recipe: Recipe, job: JobRequest) -> None:

@@ -152,6 +152,8 @@ class _CommonFields(TypedDict, total=False):
     """Arguments for the entrypoint of the image, in the place of its default ones."""
     env: Mapping[str, str] | None
     """Environment variables. Example: `{"DEBUG": "1"}`."""
+    inherited_env: Mapping[str, str] | None
+    """Encrypted defaults of `env`. Clients fill it in."""
     secrets: Sequence[str | SecretFields] | None
     """Secrets from `trimast secret set`. `NAME` becomes a variable of that name,
     `NAME:env=VARIABLE` another variable, and `NAME:file=FILE` a file in the directory

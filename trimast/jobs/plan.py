@@ -4,11 +4,11 @@ Every submission passes through here, so slow modules are imported only for jobs
 """
 
 import os
-import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from trimast.jobs.answers import add_answered_files
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.declarations import CURRENT
 from trimast.jobs.environments.launchers import (
@@ -140,15 +140,13 @@ def _make_plan(job: JobRequest, sources: Sources) -> Plan:
             check_launchers(job.command or (), sources.project)
             shims = plan_shims(command, sources.project)
             planned = planned._replace(command=put_shims_on_path(command, shims))
+    planned = add_answered_files(planned, sources.project)
     return Plan(planned, sources, archive, shims, key=_make_key(planned, sources)).with_files()
 
 
 def _make_key(job: JobRequest, sources: Sources) -> str:
     """Return what decides the files and packages of a job. Its name and its size do not."""
-    # Of the arguments, only directories matter; see `list_mentioned_names`.
-    paths = (path for word in job.words for path in re.findall(r"[\w./-]+", word))
-    directories = (path if os.path.isdir(path) else os.path.dirname(path) for path in paths)
-    job = job._replace(verbatim={}, command=list(filter(None, directories)), env={})
+    job = job._replace(verbatim={}, command=None, env={})
     return repr((job, sources._replace(command=None)))
 
 

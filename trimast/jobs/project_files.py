@@ -250,7 +250,7 @@ def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> S
         "directory to send with project="
     )
     files = [entry for entry in selection.entries if not entry.is_directory]
-    return Selection(files, selection.omissions)
+    return Selection(files, selection.omissions, has_only_sources=True)
 
 
 def describe_empty_directory(path: str, root: Path) -> LocalFile:

@@ -1,6 +1,6 @@
 """Parses the fields of a job into the value with which the client plans its submission.
 
-A submission takes five steps: `parse_job`, `make_plan`, `settle_needs`, `upload_plan` and
+A submission takes five steps: `parse_job`, `make_plan`, `add_variables`, `upload_plan` and
 `JobApi.submit`. Only the first one reads the mapping that the user has written.
 """
 
@@ -18,7 +18,7 @@ from trimast.jobs.description import (
     validate_utf8,
 )
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
-from trimast.model.jobs.sandbox_paths import STDIN_FILE
+from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST, STDIN_FILE
 from trimast.model.jobs.threads import OPENMP_LIMIT, THREAD_VARIABLES
 from trimast.model.strings import validate_argument
 lazy from trimast.jobs.project import find_project_root
@@ -111,6 +111,11 @@ class JobRequest(NamedTuple):
         return self.is_local and not (is_separate or self.has_image or self.has_user)
 
     @property
+    def can_inherit(self) -> bool:
+        """Whether it may have `inherited_env`. Other jobs get only the variables that they name."""
+        return not (self.is_long_lived or self.has_image or self.verbatim.get("shared"))
+
+    @property
     def stays_in_sandbox(self) -> bool:
         """Whether the job runs in its sandbox even on a local cluster."""
         return not self.cwd and bool(self.outputs or self.has_inputs or self.checkpoint)
@@ -137,7 +142,7 @@ class JobRequest(NamedTuple):
             given: Mapping[str, Any] = {"value": entry} if isinstance(entry, str) else entry
             name = str(given.get("output_file") or "")
             extract = bool(given.get("extract", True))
-            if name not in (ENVIRONMENT_ARCHIVE, STDIN_FILE):
+            if name not in (ENVIRONMENT_ARCHIVE, PLACEHOLDER_LIST, STDIN_FILE):
                 uris.append(Uri(str(given.get("value", "")), output_file=name, extract=extract))
         return uris
 
@@ -165,7 +170,7 @@ class JobRequest(NamedTuple):
         if self.is_long_lived:
             variables = {"PATH": os.environ.get("PATH", os.defpath)}
         else:
-            variables = _environment()
+            variables = list_exported_variables()
         # A variable from which a secret was set would store its value in the job.
         hidden = self.secret_names.union(self.parameters)
         inherited = {
@@ -287,7 +292,8 @@ def _describes_slurm_job(name: str) -> bool:
     return name.startswith(("SLURM_", "SLURMD_")) and not name.startswith("SLURM_CONF")
 
 
-def _environment() -> dict[str, str]:
+def list_exported_variables() -> dict[str, str]:
+    """Return the variables for a task on a machine like this one, with PATH and credentials."""
     return {
         name: value
         for name, value in os.environ.items()

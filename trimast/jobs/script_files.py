@@ -16,6 +16,7 @@ DIRECTIVE: Final = "#SBATCH"
 BATCH_SUFFIXES: Final = (".sbatch", ".slurm")
 SCRIPT_POSITION: Final = "TRIMAST_SLURM_SCRIPT_POSITION"
 """The variable that says which word after `BATCH_ENTRY` stands for the copy of the script."""
+_SUFFIXES: Final = (".bash", ".jl", ".js", ".pl", ".py", ".r", ".rb", ".sh", *BATCH_SUFFIXES)
 _HEAD_BYTES: Final = 256 * 1024
 SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
@@ -98,6 +99,18 @@ def find_copied_script(job: JobRequest) -> str:
     if position is None or tuple(command[: len(BATCH_ENTRY)]) != BATCH_ENTRY:
         return ""
     return str(command[len(BATCH_ENTRY) + int(position)])
+
+
+def find_own_script(job: JobRequest) -> str:
+    """Return the absolute path of the script that a job runs and brings along, or ""."""
+    if script := find_copied_script(job):
+        return os.path.abspath(script)
+    names = set(map(os.path.basename, job.words))
+    for file in job.files:
+        is_named = os.path.basename(file) in names
+        if is_named and (file.lower().endswith(_SUFFIXES) or read_head(file).startswith(b"#!")):
+            return os.path.abspath(file)
+    return ""
 
 
 def is_batch_script(path: str, text: str) -> bool:

@@ -26,15 +26,10 @@ class Cause(Enum):
 
 
 class Omission(NamedTuple):
-    """A file or a whole directory that a job lacks, with its absolute path on this machine.
-
-    Attributes:
-        is_mentioned: The job's code names this directory, and would find it empty.
-    """
+    """A file or a whole directory that a job lacks, with its absolute path on this machine."""
 
     path: str
     cause: Cause
-    is_mentioned: bool = False
 
 
 class Selection(NamedTuple):
@@ -43,8 +38,10 @@ class Selection(NamedTuple):
     Attributes:
         omissions: They include neither caches nor what the user has excluded.
         content_digest: That of the entries, once they are uploaded; see `Pack`.
+        has_only_sources: Whether it has only the Python files of a project that is too large.
     """
 
     entries: "Sequence[LocalFile]" = ()  # noqa: UP037 - NamedTuple would import it.
     omissions: Sequence[Omission] = ()
     content_digest: str = ""
+    has_only_sources: bool = False

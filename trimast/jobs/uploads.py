@@ -4,16 +4,20 @@ import os
 from collections.abc import Iterable
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.sources import sends_local_code
 from trimast.jobs.plan import Plan
 from trimast.jobs.request import JobRequest
+from trimast.jobs.script_files import find_own_script
 from trimast.jobs.shared_steps import run_once
 from trimast.jobs.stdin_file import attach_stdin
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
+from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST
 from trimast.net.client.api_client import ApiClient
 from trimast.net.client.uploads import ContentChanged
 lazy from trimast.jobs.bundle import upload_files
 lazy from trimast.jobs.environments.archives import Archive, discard_archive
 lazy from trimast.jobs.environments.layout import pack_scaffold, translate_paths
+lazy from trimast.jobs.placeholder_sample import encode_placeholders
 
 
 def upload_plan(api: ApiClient, plan: Plan) -> Plan:
@@ -32,8 +36,9 @@ def upload_plan(api: ApiClient, plan: Plan) -> Plan:
 
 def attach_files(api: ApiClient, plan: Plan) -> Plan:
     """Upload the selection of a plan. Return the plan with the `uris` and paths of the sandbox."""
+    placeholders = _upload_placeholders(api, plan)
     if not plan.sends_files:
-        return plan
+        return plan._replace(job=plan.job._replace(uris=[*plan.job.uris, *placeholders]))
     job = plan.job
     project = plan.sources.project
     uris, selection = run_once(
@@ -52,8 +57,28 @@ def attach_files(api: ApiClient, plan: Plan) -> Plan:
             uris = [uri, *uris]
         job = translate_paths(job, project)
     volumes = [_mark_if_sent(volume, job.files) for volume in job.volumes]
-    job = job._replace(uris=[*job.uris, *uris], volumes=volumes)
+    job = job._replace(uris=[*job.uris, *uris, *placeholders], volumes=volumes)
     return plan._replace(job=job, selection=selection)
+
+
+def _upload_placeholders(api: ApiClient, plan: Plan) -> list[dict[str, object]]:
+    """Upload the list of a batch job's placeholders. Return its entry of `uris`, if it has any."""
+    job = plan.job
+    if job.inherits_environment or job.is_long_lived:
+        return []
+    script = ""
+    if plan.sources.project is None:
+        if not plan.is_engine and sends_local_code(job):
+            script = find_own_script(job)
+        if not script:
+            return []
+    elif not (plan.selection.omissions or plan.selection.has_only_sources):
+        return []
+    data = run_once(("placeholders", plan.key, script), lambda: encode_placeholders(plan, script))
+    if not data:
+        return []
+    uri = _upload(api, data)
+    return [{"value": uri, "output_file": PLACEHOLDER_LIST, "extract": False, "cache": True}]
 
 
 def attach_environment(

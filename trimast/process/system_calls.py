@@ -79,6 +79,16 @@ def watch_for_changes(events: int, directory: os.PathLike[str]) -> None:
     _check(_LIBC.inotify_add_watch(events, os.fsencode(directory), mask))
 
 
+def watch_file(events: int, path: str, mask: int) -> int:
+    """Add a file to a descriptor of inotify, and return the number of the watch. Raises OSError."""
+    return _check(_LIBC.inotify_add_watch(events, os.fsencode(path), mask))
+
+
+def stop_watching(events: int, watch: int) -> None:
+    """Remove a watch, unless the kernel has removed it together with its file."""
+    _LIBC.inotify_rm_watch(events, watch)
+
+
 def read_child_usage(pid: int) -> tuple[int, int]:
     """Return the CPU time in microseconds and the peak RSS in bytes of a child that has exited.
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from trimast.jobs.description import add_suffix, validate_utf8
-from trimast.jobs.request import JobRequest, parse_job
+from trimast.jobs.request import JobRequest, list_exported_variables, parse_job
 from trimast.jobs.script_files import SCRIPT_POSITION, is_batch_script
 from trimast.jobs.slurm.request import Layout, ListAgents, Request
 from trimast.jobs.slurm.terms import (
@@ -28,6 +28,7 @@ from trimast.model.jobs.choices import (
     SLURM_SCRIPT,
     SLURM_SIGNAL,
 )
+from trimast.model.jobs.variables import INHERITED_FIELD
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms
 lazy from trimast.jobs.slurm.runtime import describe_resources, load_runtime
@@ -196,10 +197,6 @@ class BatchJob:
         inherits = job.inherits_environment
         entries = self._request.parse("export", _split_exports)
         if entries is None:
-            if self._script.is_for_sbatch and not inherits and not job.clean:
-                self.warnings.append(
-                    "your environment: pass it on with --export=ALL, or --env NAME"
-                )
             return
         exported = {}
         for entry in entries:
@@ -210,7 +207,11 @@ class BatchJob:
                 exported[name] = job.escape(os.environ[name])
         fields["env"] = exported | fields.get("env", {})
         if "ALL" in map(str.upper, entries):
-            if not job.clean:
+            if job.clean:
+                return
+            if job.can_inherit and not inherits:
+                fields[INHERITED_FIELD] = list_exported_variables()
+            else:
                 fields["env"] = self.job.inherit_variables()
             return
         fields["clean"] = True

@@ -9,6 +9,7 @@ from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.events import (
     DiskWasFull,
     ExitObserved,
+    OmittedFileRead,
     ProcessExited,
     ProcessMissing,
     ProcessVanished,
@@ -29,12 +30,22 @@ from trimast.agent.core.tasks.reports import announce_exit, finish_task
 from trimast.agent.core.tasks.task import Exit, Kill, Phase, Task
 from trimast.agent.core.tasks.uploads import conclude, report_with_checkpoint
 from trimast.model.jobs.info import JOBS, InstanceId
-from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusSource
+from trimast.model.jobs.placeholder_files import PlaceholderRead
+from trimast.model.status_update import (
+    ERROR_LINE_CHARS_MAX,
+    NO_SUMMARY,
+    RunSummary,
+    StatusReason,
+    StatusSource,
+)
+from trimast.model.strings import printable
 from trimast.model.task_lifecycle import TaskState
 
 EXCUSED_MAX: Final = 2
 """The exits of an instance on a full disk that use no retry. It may have filled that itself."""
 _EXCUSED_REMEMBERED_MAX: Final = 10_000
+_PATH_CHARS_MAX: Final = 200
+_MESSAGE_CHARS_MAX: Final = 1_000
 
 
 def on_disk_was_full(state: AgentState, event: DiskWasFull) -> list[AgentEffect]:
@@ -42,6 +53,29 @@ def on_disk_was_full(state: AgentState, event: DiskWasFull) -> list[AgentEffect]
     if task is not None and task.fence == event.fence:
         task.full_disk = event.interval
     return []
+
+
+def on_omitted_file_read(state: AgentState, event: OmittedFileRead) -> list[AgentEffect]:
+    task = state.tasks.get(event.key)
+    if task is not None and task.fence == event.fence:
+        task.omitted_read = event.read
+    return []
+
+
+def _explain_omitted_read(read: PlaceholderRead, summary: RunSummary) -> Exit:
+    """Return the failure of a task that has read a placeholder. Clients need its subject."""
+    path = printable(read.path)[:_PATH_CHARS_MAX]
+    message = f"it has read {path}, which was not sent with the job. {printable(read.remedy)}"
+    line = printable(read.subject)[:ERROR_LINE_CHARS_MAX]
+    return Exit(
+        state=TaskState.FAILED,
+        reason=StatusReason.CONTAINER_LIMITATION,
+        message=message[:_MESSAGE_CHARS_MAX],
+        exit_code=None,
+        signal=None,
+        limitation=None,
+        summary=replace(summary, last_error_line=line),
+    )
 
 
 def on_exit_observed(state: AgentState, event: ExitObserved, stamps: Stamps) -> list[AgentEffect]:
@@ -56,6 +90,9 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase is Phase.RUNNING
+    if task.omitted_read is not None and task.kill is None:
+        end = _explain_omitted_read(task.omitted_read, event.summary)
+        return conclude(state, stamps, task, end)
     is_job = task.key.framework_id == JOBS
     task_state, reason = _terminal_state(task.kill, event, is_job=is_job)
     message = _describe_main_exit(event)
@@ -134,6 +171,8 @@ def on_process_vanished(
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
+    if task.omitted_read is not None and task.kill is None and task.phase is Phase.RUNNING:
+        return conclude(state, stamps, task, _explain_omitted_read(task.omitted_read, NO_SUMMARY))
     if state.is_inherited(task.metadata):
         # To the launcher, a new container looks like its own crash.
         event = replace(event, reason=VanishReason.MACHINE_RESTARTED)

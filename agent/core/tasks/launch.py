@@ -376,11 +376,13 @@ def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskM
     is_watched = info.check or info.health_check or info.max_completion_ms is not None
     if not is_watched:
         return None
+    variables = task_environment(state, info, run.role, gpus)
+    hidden = set(run.options.secret_variables)  # Checks inherit these from the task.
     return TaskMonitoring(
         check=info.check,
         health_check=info.health_check,
         max_completion_ms=info.max_completion_ms,
-        environment=task_environment(state, info, run.role, gpus),
+        environment=tuple((name, value) for name, value in variables if name not in hidden),
         user=info.command.user or run.user,
         secret_variables=run.options.secret_variables,
     )

@@ -12,6 +12,7 @@ from trimast.model.agent_link import TaskSecret
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointPlan
+from trimast.model.jobs.placeholder_files import PlaceholderRead
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resources import Resources
@@ -284,6 +285,7 @@ class Task:
         is_revoked: True if the masters revoked it. This has no effect once it has started.
         over_disk: Set if the agent is killing it for exceeding its disk limit.
         full_disk: Set if its writes may have failed. The launcher repeats that after a restart.
+        omitted_read: Set if it has read a placeholder. The launcher repeats that too.
         wants_links, has_volumes: Whether links to its volumes in its executor's sandbox were
             requested, and whether they exist.
         watched_since_ms: When its time limit began to count, or None unless its process runs.
@@ -325,6 +327,7 @@ class Task:
     limit_due_ms: int = 0
     over_disk: OverDisk | None = None
     full_disk: FullDisk | None = None
+    omitted_read: PlaceholderRead | None = None
     wants_links: bool = False
     has_volumes: bool = False
     watched_since_ms: int | None = field(default=None, compare=False)

@@ -82,6 +82,18 @@ class SandboxTree:
         finally:
             os.close(parent)
 
+    def has(self, path: str) -> bool:
+        """Return whether a path exists. Raises OSError if it leads through a link or a file."""
+        try:
+            os.close(open_beneath(self._root, path, os.O_PATH))
+        except FileNotFoundError:
+            return False
+        return True
+
+    def remove(self, name: str) -> None:
+        """Remove a file at the top of the sandbox. Raises OSError."""
+        _remove(self._root, name)
+
     def read(self, path: str) -> int:
         """Open a file for reading. Raises OSError."""
         return open_beneath(self._root, path, os.O_RDONLY)

@@ -30,6 +30,7 @@ from trimast.master.registry.cluster.lockout import (
     BeginLockout,
     FinishLockout,
     ResealSecret,
+    ResealVariables,
     Suspects,
 )
 from trimast.master.registry.records import AgentState
@@ -304,6 +305,10 @@ class LockoutRoutes:
         for secret in list(call.registry.secrets.values()):
             if sealed := reseal(secret.sealed, signer.seal):
                 await call.commit(ResealSecret(secret.key, secret.sealed, sealed), is_last=False)
+            await asyncio.sleep(0)
+        for variables in list(call.registry.jobs.variables.sets.values()):
+            if sealed := reseal(variables.sealed, signer.seal):
+                await call.commit(ResealVariables(variables.digest, sealed), is_last=False)
             await asyncio.sleep(0)
 
 

@@ -9,6 +9,7 @@ from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.stored_files import HoldFiles
 from trimast.master.api.jobs.time_limit_routes import TimeLimitRoutes
 from trimast.master.api.services.version_routes import VersionRoutes
+from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.duties.channels import Channels
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.model.policy import ClusterPolicy
@@ -17,12 +18,13 @@ from trimast.model.policy import ClusterPolicy
 def build_job_routes(
     changes: ChangeWatch,
     hold_files: HoldFiles,
+    cipher: SecretCipher,
     policy: Callable[[], ClusterPolicy] = ClusterPolicy,
     channels: Channels | None = None,
 ) -> list[object]:
     """Return the owners of the routes that submit and change jobs."""
     return [
-        JobRoutes(changes, hold_files, policy, channels),
+        JobRoutes(changes, hold_files, policy, cipher, channels),
         CronRoutes(),
         ResultRoutes(),
         RetryRoutes(hold_files),

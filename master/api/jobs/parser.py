@@ -8,6 +8,7 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
+from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from trimast.model.encodable import validate_storable
@@ -49,6 +50,17 @@ def parse_job(
     if not job.name:
         raise ValueError("name: is required")
     return job
+
+
+class SubmittedFields(Struct):
+    """The fields of a valid description that `parse_job` leaves to the route."""
+
+    inherited_env: dict[str, str] | None = None
+
+
+def read_submitted_fields(description: str) -> SubmittedFields:
+    """Call this after `parse_job` has accepted the description."""
+    return convert(json.loads(description), SubmittedFields)
 
 
 def check_launchable(job: JobInfo) -> None:

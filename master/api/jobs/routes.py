@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import (
@@ -27,7 +28,7 @@ from trimast.master.api.jobs.bodies import (
 )
 from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name, wait_for_earlier
-from trimast.master.api.jobs.parser import parse_job
+from trimast.master.api.jobs.parser import parse_job, read_submitted_fields
 from trimast.master.api.jobs.responses import (
     BatchOutcomes,
     JobActionResult,
@@ -42,9 +43,11 @@ from trimast.master.api.jobs.result_routes import forget_past
 from trimast.master.api.jobs.same_job import match_stored_job
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
 from trimast.master.api.jobs.uses import bind_uses
+from trimast.master.api.jobs.variables import keep_stored_variables, seal_variables
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.router import WAIT_MAX_MS, Call, Count, route
+from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.duties.channels import Channels
 from trimast.master.registry.access.ownership import bind_stored_files
@@ -102,8 +105,10 @@ class JobRoutes:
         changes: ChangeWatch,
         hold_files: HoldFiles,
         policy: Callable[[], ClusterPolicy],
+        cipher: SecretCipher,
         channels: Channels | None = None,
     ) -> None:
+        self._cipher = cipher
         self._channels = channels
         self._hold_files = hold_files
         self._policy = policy
@@ -213,12 +218,20 @@ class JobRoutes:
             job = bind_names(call, job.with_policy(role=role), key)
             job = bind_uses(call, job)
             job = bind_stored_files(call.registry, job, principal.uploader)
+            fields = await read_input(len(body), read_submitted_fields, body)
+            inherited = fields.inherited_env or {}
+            sealed = seal_variables(call, self._cipher, inherited)
+            job = job.with_run(variables_digest=sealed.digest)
             if known := call.registry.jobs.records.get(job.name):
                 job = await match_stored_job(job, known, body)
+                job = keep_stored_variables(call, self._cipher, job, known, inherited)
             command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
+            if job.run.variables_digest == sealed.digest:
+                command = replace(command, variables=sealed.variables)
             if taken := command.validate_owner(call.registry, call.user):
                 raise ApiError(409, taken)  # The commit would speak of permissions.
-            return await commit_job(call, command, hold_files)
+            submission = await commit_job(call, command, hold_files)
+            return replace(submission, notes=(*submission.notes, *sealed.notes))
 
     async def _parse(self, body: str, defaults: dict[str, Any]) -> JobInfo:
         try:

@@ -15,12 +15,14 @@ from trimast.model.jobs.choices import SLURM_GRACE_S, SLURM_REQUEUE
 from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.provenance import find_content_digest
+from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST
 
 _MACHINE_VARIABLES: Final = (
     CONTEXT_VARIABLE,
     SLURM_GRACE_S,
     SLURM_REQUEUE,
     "SLURM_SUBMIT_HOST",
+    "TRIMAST_PIPES",
     "TRIMAST_SLURM_RUNTIME",
 )
 """The variables that depend on the user's machine, or on the client that is installed there."""
@@ -36,7 +38,7 @@ async def match_stored_job(job: JobInfo, known: JobRecord, document: str) -> Job
 
 
 def _keep_stored_command(job: JobInfo, stored: JobInfo) -> JobInfo:
-    """Return a job with the stored command, if only the context or the times of files differ."""
+    """Return a job with the stored command, if only its context, times or placeholders differ."""
     digest = find_content_digest(job.provenance)
     has_same_files = bool(digest) and digest == find_content_digest(stored.provenance)
     command = stored.run.template.command
@@ -45,12 +47,13 @@ def _keep_stored_command(job: JobInfo, stored: JobInfo) -> JobInfo:
         return job
     kept = job.with_run(template=replace(job.run.template, command=command))
     # A job that differs in another way is a new version, which gets the files that were sent.
-    return kept if kept.runs_like(stored) else job
+    comparable = kept.with_run(variables_digest=stored.run.variables_digest)
+    return kept if comparable.runs_like(stored) else job
 
 
 def _reduce(command: CommandInfo, *, drops_packs: bool) -> CommandInfo:
     variables = (pair for pair in command.environment if pair[0] not in _MACHINE_VARIABLES)
-    uris = command.uris
+    uris = tuple(uri for uri in command.uris if uri.path != PLACEHOLDER_LIST)
     if drops_packs:
         uris = tuple(uri for uri in uris if not (uri.is_stored and _PACK_NAME.fullmatch(uri.path)))
     return replace(command, environment=tuple(sorted(variables)), uris=uris)

@@ -36,6 +36,7 @@ from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.provenance import find_commit
 from trimast.model.jobs.results import ResultPlan, attempt_prefix
+from trimast.model.jobs.variables import INHERITED_SECRET
 from trimast.model.releases import FeatureGate
 from trimast.model.task import TaskInfo, has_image
 
@@ -103,6 +104,8 @@ def _order_for_job(state: JobScheduler, task: TaskRecord) -> RunTask:
     if len(peers) > 1 and state.registry.follows(FeatureGate.GANGS_START_TOGETHER):
         options = replace(options, awaits_gang=True)
     secrets = _select_secrets(state.registry, job, version, task.info)
+    if variables := state.registry.jobs.variables.sets.get(version.run.variables_digest):
+        secrets += (TaskSecret(INHERITED_SECRET, "", "", variables.sealed),)
     if version.policy.has_nodes:
         options = replace(options, node_agents=_list_node_agents(state, job, task))
         # The server derives the key from this value, which is the same for every leader.

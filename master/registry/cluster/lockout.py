@@ -14,6 +14,7 @@ from trimast.master.registry.records import SecretKey
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, IdentityRecord
 from trimast.model.identity import IdentityKind
+from trimast.model.releases import FeatureGate
 from trimast.model.value import Value
 
 
@@ -214,6 +215,26 @@ class ResealSecret(Command):
 
     def __str__(self) -> str:
         return f"encrypt {self.key} with the new key"
+
+
+class ResealVariables(Command):
+    """Stores the inherited variables of jobs under the new registry key."""
+
+    SINCE = FeatureGate.INHERITED_VARIABLES
+
+    digest: bytes
+    sealed: bytes
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        sets = state.jobs.variables.sets
+        known = sets.get(self.digest)
+        if known is None or len(known.sealed) != len(self.sealed):
+            return nothing("no job has these variables any more")
+        sets[self.digest] = replace(known, sealed=self.sealed)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "encrypt the variables of jobs with the new key"
 
 
 class FinishLockout(AccessCommand):

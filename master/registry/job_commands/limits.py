@@ -55,8 +55,8 @@ def validate_budget(
         return _describe_limit(state, user, budget.user_jobs, setting)
     if is_new and all_open >= budget.jobs:
         return _describe_limit(state, "the cluster", budget.jobs, "--jobs-max")
-    taken = jobs.bytes_of[user]
-    all_taken = sum(jobs.bytes_of.values())
+    taken = jobs.count_bytes(user)
+    all_taken = jobs.count_bytes()
     if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
         return None
     # Only a job that does not fit pays for this scan of the finished jobs.
@@ -122,10 +122,10 @@ def make_room(
         needed: Jobs to keep, because the new one depends on them.
     """
     jobs = state.jobs
-    excess = jobs.bytes_of[user] + size - budget.user_bytes
+    excess = jobs.count_bytes(user) + size - budget.user_bytes
     if excess > 0:
         _retire(state, _select_evictable(state, jobs.finished_by_age(user)), excess, needed)
-    excess = sum(jobs.bytes_of.values()) + size - budget.bytes
+    excess = jobs.count_bytes() + size - budget.bytes
     if excess > 0:
         _retire(state, _select_evictable(state, jobs.finished_by_age()), excess, needed)
 

@@ -270,7 +270,7 @@ def _finish_attempt(
         job = job.with_hold(HoldCause.INVALID_TASK, error)
     step = next_step(job.info, number, instance, finished)
     # A rolling update rolls back instead, and a surge keeps the attempt that still serves.
-    is_final = (
+    is_final = record.reason is EndReason.FILE_OMITTED or (
         record.reason is EndReason.EXITED and record.exit_code in job.info.policy.final_exit_codes
     )
     if is_final and not job.is_updating and instance.outgoing is None:

@@ -45,6 +45,7 @@ from trimast.master.registry.jobs.secrets import validate_secrets
 from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.teams import choose_owner
+from trimast.master.registry.jobs.variables import VariableSet
 from trimast.master.registry.jobs.version_targets import next_version
 from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
@@ -87,6 +88,7 @@ class SubmitJob(JobCommand):
         pinned_image: The digest or local image id to which a rollback returns, or "".
         check_index: The `modify_index` that the job must have, 0 if it must not exist, or None.
         owner: The user whose job this is meant to be, or "" for the submitter.
+        variables: The set that a new job names in `variables_digest`, or None.
     """
 
     info: JobInfo
@@ -96,6 +98,7 @@ class SubmitJob(JobCommand):
     pinned_image: str = ""
     check_index: int | None = None
     owner: str = ""
+    variables: VariableSet | None = None
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
@@ -204,6 +207,8 @@ class SubmitJob(JobCommand):
         if commit.budget is not None:
             needed = {dependency.job for dependency in self.info.policy.after}
             make_room(state, job.owner, commit.budget, size, needed)
+        if self.variables is not None:
+            state.jobs.variables.put(self.variables)
         state.jobs.put(with_open_pin(job), commit.at_ms)
         return APPLIED
 

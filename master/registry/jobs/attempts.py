@@ -65,6 +65,8 @@ class EndReason(StrEnum):
     IMAGE_CHANGED = "image_changed"
     REQUEUED = "requeued"
     """Its Slurm script has called `scontrol requeue`."""
+    FILE_OMITTED = "file_omitted"
+    """It has read a placeholder. Its `last_error_line` is the path to send or to omit."""
 
 
 class Blame(Enum):
@@ -85,6 +87,7 @@ BLAME: Final = {
     EndReason.HEALTH_CHECK: Blame.TASK,
     EndReason.UPLOAD_FAILED: Blame.TASK,
     EndReason.OUTPUT_MISSING: Blame.TASK,
+    EndReason.FILE_OMITTED: Blame.TASK,
     EndReason.NEVER_STARTED: Blame.TASK,
     EndReason.IMAGE_CHANGED: Blame.TASK,
     EndReason.KILLED: Blame.TASK,

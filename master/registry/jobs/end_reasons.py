@@ -86,6 +86,10 @@ def describe_attempt(
     summary = update.summary or _NOTHING_MEASURED
     is_success = outcome is AttemptOutcome.SUCCEEDED
     reason = _find_reason(update, outcome, is_image_rejected=is_image_rejected)
+    # Agents give this general reason to no other task of a job.
+    has_read_placeholder = update.reason is StatusReason.CONTAINER_LIMITATION
+    if has_read_placeholder and state.follows(FeatureGate.PLACEHOLDERS):
+        reason = EndReason.FILE_OMITTED
     message = update.message or str(update.state)
     is_stopped_before_start = False
     if stopping is not None and not is_success:

@@ -29,6 +29,7 @@ from trimast.master.registry.jobs.records import (
     VersionRecord,
 )
 from trimast.master.registry.jobs.sizes import size_of, size_of_history, size_of_strings
+from trimast.master.registry.jobs.variables import VariableTable
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
@@ -72,6 +73,7 @@ class JobsState:
         attempts: The finished attempts of the jobs in `records`, and the latest ones in `past`.
         unused_attempts: The next attempt number of recent job names; see `attempt_numbers.py`.
         survivors_on, survivors_of: The survivors of a restore, by agent and by instance.
+        variables: The encrypted variables that the jobs in `records` inherit.
         commit_index: The log index of the current command.
         skew_ms: The skew of the current command; see `registry/clock.py`.
     """
@@ -105,6 +107,7 @@ class JobsState:
     checkpoints: CheckpointTable = field(default_factory=CheckpointTable)
     outbox: Outbox = field(default_factory=dict)
     dropped_notifications: list[Drop] = field(default_factory=list)
+    variables: VariableTable = field(default_factory=VariableTable)
     census: JobCensus = field(default_factory=JobCensus)
     skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
@@ -115,6 +118,12 @@ class JobsState:
         if job is None or job.index >= fence or job.info.policy.is_service:
             return False
         return job.ended_at_ms is None or name in self.readers
+
+    def count_bytes(self, user: str | None = None) -> int:
+        """Return the memory of the jobs of a user, or of all jobs, with their variables."""
+        if user is None:
+            return sum(self.bytes_of.values()) + sum(self.variables.bytes_of.values())
+        return self.bytes_of[user] + self.variables.bytes_of[user]
 
     def find(self, job: JobName) -> JobRecord | None:
         """Return a job, or what is left of it in `past`."""
@@ -446,7 +455,11 @@ class JobsState:
             has_same_account = was_open is is_open and before.owner == after.owner
             if has_same_account and _spec_ids(before) == _spec_ids(after):
                 return  # The usual case, which only compares object identities.
+        # The new use comes first, since the last removal deletes a set.
+        if after is not None:
+            self.variables.count_use(after.info.run.variables_digest, 1)
         if before is not None:
+            self.variables.count_use(before.info.run.variables_digest, -1)
             self.census.remove_definition(before)
             add(self.bytes_of, before.owner, -self.sizes.pop(name))
             if before.ended_at_ms is None:

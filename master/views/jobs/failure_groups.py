@@ -17,7 +17,12 @@ from trimast.model.jobs.info import items_of
 GROUPS_MAX: Final = 20
 AGENTS_SHOWN: Final = 5
 NUMBERS_SHOWN: Final = 20
-_BY_MESSAGE: Final = (EndReason.NEVER_STARTED, EndReason.UPLOAD_FAILED, EndReason.OUTPUT_MISSING)
+_BY_MESSAGE: Final = (
+    EndReason.NEVER_STARTED,
+    EndReason.UPLOAD_FAILED,
+    EndReason.OUTPUT_MISSING,
+    EndReason.FILE_OMITTED,
+)
 
 
 class AgentCount(Struct, frozen=True):

@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS, WALL_OFFSET_MS
+from tests.harness.master.cipher import CIPHER
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.agent.disk.finished import FinishedSandboxes
 from trimast.agent.disk.jobs import JobNeed
@@ -69,7 +70,7 @@ class ServedCluster:
         app.middlewares.append(self._identify_caller)
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
-            *build_job_routes(edge.changes, hold_no_file),
+            *build_job_routes(edge.changes, hold_no_file, CIPHER),
             reports,
             AgentRoutes(),
             VolumeRoutes(),

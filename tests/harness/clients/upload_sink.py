@@ -11,6 +11,7 @@ from trimast.jobs.environments.sources import Sources
 from trimast.jobs.plan import Plan
 from trimast.jobs.request import parse_job
 from trimast.jobs.uploads import attach_files
+from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST
 from trimast.net.client.api_client import ApiClient, Document
 from trimast.net.client.uploads import ContentChanged, Upload
 from trimast.net.errors import InvalidRequest
@@ -59,6 +60,8 @@ class UploadSink(ApiClient):
         """Upload the files of a job, and return the text of each file and the target of links."""
         files = {}
         for uri in self.upload_job(fields, **options):
+            if uri.get("output_file") == PLACEHOLDER_LIST:
+                continue
             with tarfile.open(fileobj=io.BytesIO(self.stored[uri["value"]])) as tar:
                 for member in tar:
                     assert member.name not in files

@@ -7,6 +7,7 @@ from typing import Any
 from aiohttp.test_utils import TestClient, TestServer
 
 from tests.harness.callers import authenticate_as
+from tests.harness.master.cipher import CIPHER
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.auth.principal import ANYBODY
 from trimast.master.api.cluster.agent_routes import AgentRoutes
@@ -32,7 +33,7 @@ def served(story: Story) -> Callable[[], None]:
         Router(edge.leader_check, edge.cluster.registry, edge, edge.changes).mount(
             app,
             [
-                *build_job_routes(edge.changes, hold_no_file),
+                *build_job_routes(edge.changes, hold_no_file, CIPHER),
                 AgentRoutes(),
                 RoleRoutes(),
                 TaskRoutes(ClusterHistory()),

@@ -81,6 +81,7 @@ from trimast.master.registry.cluster.lockout import (
     BeginLockout,
     FinishLockout,
     ResealSecret,
+    ResealVariables,
     Suspects,
 )
 from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, SetMachineMode
@@ -356,6 +357,7 @@ EVERY_COMMAND: Final[list[Command]] = [
         recipient="age1next",
     ),
     ResealSecret(SecretKey("PW"), b"sealed", b"resealed"),
+    ResealVariables(b"digest", b"resealed"),
     ReplaceAuthority(AuthorityRecord(b"old", b"sealed"), AuthorityRecord(b"new", b"sealed")),
     FinishLockout(AuthorityRecord(b"new", b"sealed")),
     RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),

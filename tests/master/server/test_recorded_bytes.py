@@ -64,6 +64,7 @@ from trimast.master.registry.jobs.records import (
     VersionRecord,
 )
 from trimast.master.registry.jobs.secrets import SetSecret
+from trimast.master.registry.jobs.variables import VariableSet
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.pool_records import PoolInfo
@@ -365,6 +366,7 @@ def a_full_registry() -> RegistryState:
     checkpoint = Checkpoint(0, 18, b"digest", 5, (AGENT,), is_stored=False, is_empty=False)
     state.jobs.checkpoints.put(Lineage(batch, 1, (checkpoint,)))
     state.jobs.unused_attempts[JobName("past")] = 2
+    state.jobs.variables.put(VariableSet(b"digest", "ann", b"sealed"))
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
     stored = replace(state.jobs.records[batch], ended_at_ms=6)

@@ -179,9 +179,11 @@ def test_scripts_and_job_files(served: ServedCluster, command: str, output: str)
     assert execute(served, *command.split()) == [output]
 
 
-def test_a_script_without_an_interpreter_runs_in_bash(served: ServedCluster) -> None:
+def test_a_script_without_an_interpreter_runs_in_bash() -> None:
     Path("count.sh").write_text("echo {1..3}\n")
-    assert execute(served, "count.sh") == ["1 2 3\n"]
+    job = prepare_job({"command": ["count.sh"]}, [], is_local=False, is_interactive=True).job
+    assert job.command is not None
+    assert subprocess.check_output(job.command, text=True) == "1 2 3\n"
 
 
 def test_an_r_script_gets_its_interpreter() -> None:

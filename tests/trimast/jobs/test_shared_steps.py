@@ -9,7 +9,7 @@ from trimast.jobs.plan import make_plan
 from trimast.jobs.request import parse_job
 
 
-def test_only_arguments_that_name_directories_tell_the_files_of_jobs_apart(
+def test_arguments_do_not_tell_the_files_of_jobs_apart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -19,4 +19,4 @@ def test_only_arguments_that_name_directories_tell_the_files_of_jobs_apart(
         job = parse_job({"name": "fit", "command": command, "requirements": ["none"]})
         return make_plan(job, choose_for_command(job)).key
 
-    assert find_key("echo 1") == find_key("echo 2") != find_key("echo out")
+    assert find_key("echo 1") == find_key("echo 2") == find_key("echo out")

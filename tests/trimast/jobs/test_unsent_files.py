@@ -96,15 +96,6 @@ def test_ignored_directories_exist_empty(fields: dict[str, object], expected: se
     assert names - {".gitignore", "fit.sh", "data", "data/a.csv"} == expected
 
 
-def test_an_ignored_directory_that_the_code_names_is_always_reported() -> None:
-    write_files(Path(), {"fit.py": "open('results/figs/a', 'w')", "results/figs/a": ""})
-    Path("results/run0").mkdir()
-    for _ in range(2):
-        assert describe_news(summarize("--project . true"))[-1].startswith("left out: results")
-    names = {entry.name for entry in select_files(parse_job({}), Path.cwd()).entries}
-    assert {name for name in names if name.startswith("results")} == {"results", "results/figs"}
-
-
 def test_the_python_path_inside_a_project_travels(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", f"/opt/tools:{Path.cwd()}/data")
     job = prepare_submission("--requirements=none", "--project=.", "true", is_local=False).job

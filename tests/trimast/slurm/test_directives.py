@@ -149,11 +149,10 @@ def test_a_script_can_be_submitted_twice() -> None:
 
 def test_export_chooses_the_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SEED", "7")
-    exported = prepare("--export=ALL,RATE=2", is_local=False).job.to_fields()["env"]
-    assert (exported["SEED"], exported["RATE"]) == ("7", "2")
+    exported = prepare("--export=ALL,RATE=2", is_local=False).job.to_fields()
+    assert (exported["inherited_env"]["SEED"], exported["env"]["RATE"]) == ("7", "2")
     clean = prepare("--export=NONE").job.to_fields()
     assert (clean["clean"], clean["cwd"]) == (True, str(Path.cwd()))
-    assert "--export=ALL" in prepare("-c1", is_local=False).warnings[0]
 
 
 def test_only_a_job_that_requests_tasks_has_their_number(monkeypatch: pytest.MonkeyPatch) -> None:

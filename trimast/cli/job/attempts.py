@@ -86,7 +86,7 @@ def _row(attempt: AttemptRow) -> Row:
 
 def _describe_error(attempt: AttemptRow) -> str:
     """Return the last line of stderr, or the message if the program cannot know the cause."""
-    if attempt["reason"] in ("never_started", "upload_failed", "output_missing"):
+    if attempt["reason"] in ("never_started", "upload_failed", "output_missing", "file_omitted"):
         return attempt["message"]
     if attempt["reason"] in ("lost", "out_of_disk"):
         # The line can be a warning of the agent about the attempt's checkpoint.

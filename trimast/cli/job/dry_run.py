@@ -11,11 +11,11 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.environments.summary_text import describe_summary
 from trimast.jobs.request import JobRequest
 from trimast.model.jobs.bodies import unpack_job
+from trimast.model.jobs.variables import INHERITED_FIELD
 from trimast.model.strings import printable
 from trimast.net.client.api_client import ApiClient, Document
 from trimast.net.client.uploads import Upload
 from trimast.net.errors import ClusterError, NotFound
-lazy from trimast.jobs.needs.variables import Treatment, classify_variable
 lazy from trimast.model.jobs.parser import job_from_fields
 
 LOOKUP_TIMEOUT_S: Final = 2.0
@@ -43,7 +43,7 @@ class _ReadOnlyClient(ApiClient):
 def print_dry_run(masters: Masters, request: JobRequest) -> None:
     """Print the summary of a job, all its files and packages, and the job itself. Raises Failed."""
     with cli_errors(), masters.api() as api:
-        job, summary = JobApi(_ReadOnlyClient(api)).prepare(request, may_ask=False)
+        job, summary = JobApi(_ReadOnlyClient(api)).prepare(request)
         _check_job(job)
         target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job)
     lines = [
@@ -58,10 +58,11 @@ def print_dry_run(masters: Masters, request: JobRequest) -> None:
     # The variables of the shell may hold secrets, and this output is likely to be shared.
     if request.inherits_environment:
         job["env"] = dict.fromkeys(job["env"], "(inherited)") | dict(request.env)
-    else:
+    if inherited := job.get(INHERITED_FIELD):
+        job[INHERITED_FIELD] = dict.fromkeys(inherited, "(inherited)")
+    if not request.inherits_environment:  # These come from `send` lines.
         for name in (job.get("env", {}).keys() & os.environ.keys()) - request.env.keys():
-            if classify_variable(name, os.environ[name]) is Treatment.ASK:
-                job["env"][name] = "(inherited)"
+            job["env"][name] = "(inherited)"
     print("\n".join(map(printable, lines)))
     print(f"\njob:\n{json.dumps(job, indent=2)}")
 

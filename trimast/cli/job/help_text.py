@@ -68,7 +68,7 @@ OPTION_GROUPS: Final = {
         "--after --begin --priority --role --shared --constraint --strategy --max-per-agent"
     ),
     "Containers and volumes": "--image --arg --volume",
-    "Network and health checks": "--ports --publish --network --health --health-grace",
+    "Network and health checks": "--ports --publish --uses --network --health --health-grace",
     "Services": "--service --every-agent --scale-min --scale-max --scale-cpu",
     "Rolling updates": (
         "--update-max-parallel --update-min-healthy-time --update-surge --update-max-unavailable "

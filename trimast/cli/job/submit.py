@@ -35,6 +35,7 @@ from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_fi
 lazy from trimast.cli.job.dry_run import print_dry_run
 lazy from trimast.cli.job.item_files import read_lines, read_rows
 lazy from trimast.cli.job.logs import fetch_in_place
+lazy from trimast.cli.job.omitted_files import ask_about_omitted_file
 lazy from trimast.cli.job.progress import JobWatch
 lazy from trimast.cli.job.result_files import ResultFiles, list_result_files
 lazy from trimast.cli.job.task_input import (
@@ -532,30 +533,33 @@ def run(
     if is_dry_run:
         print_dry_run(masters, job)
         return
-    has_nodes = "nodes" in job.verbatim
     pool = ConnectionPool()
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client, closing(pool):
-        submission = _submit_run(client, job)
-        name = pin_name(submission)
-        watch = JobWatch(
-            masters,
-            client,
-            submission["name"],
-            cancels=True,
-            is_quiet=as_json,
-            task_input=task_input,
-            pool=pool,
-            pinned_name=name,
-            has_nodes=has_nodes,
-        )
-        exit_code = watch.wait()
+        while True:
+            submission = _submit_run(client, job)
+            name = pin_name(submission)
+            watch = JobWatch(
+                masters,
+                client,
+                submission["name"],
+                cancels=True,
+                is_quiet=as_json,
+                task_input=task_input,
+                pool=pool,
+                pinned_name=name,
+                has_nodes="nodes" in job.verbatim,
+            )
+            exit_code = watch.wait()
+            assert watch.ended is not None
+            if not (exit_code and ask_about_omitted_file(job, watch.ended)):
+                break
+            job = job.with_fields(replace=True)
         if as_json:
             print(json.dumps(watch.ended))
         if exit_code and not as_json:
             _note_missing_project(job)
         if job.is_array and not (exit_code or ignores_stdin) and has_pending_input():
             raise Failed(_UNREAD_INPUT)  # Its writer was slow.
-        assert watch.ended is not None
         ended = watch.ended["job"]
         if fetches and not (exit_code or job.runs_here):
             _fetch_files(client, name, job)

@@ -31,7 +31,7 @@ class Summary(NamedTuple):
         unsent: The arguments that name files of this machine which the job will not find.
         lacks_declaration: The project has Python code, and nothing says which packages it needs.
         content_digest: See `Selection`.
-        notices: A line for each further thing that the code names, and the job lacks.
+        notices: A line for each further thing that the job lacks.
     """
 
     project: Path | None = None

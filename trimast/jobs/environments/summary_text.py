@@ -82,11 +82,10 @@ def _list_notices(summary: Summary, limit: int | None) -> list[_Notice]:
     if summary.omissions:
         line = _describe_omissions(summary, limit, is_python=False)
         is_broken = any(omission.cause in _COMMANDS for omission in summary.omissions)
-        is_mentioned = any(omission.is_mentioned for omission in summary.omissions)
-        notices.append(_Notice(line, None if is_broken or is_mentioned else summary.omissions))
+        notices.append(_Notice(line, None if is_broken else summary.omissions))
     if summary.unsent:
         notices.append(_Notice(_describe_unsent(summary.unsent, limit)))
-    return [*notices, *map(_Notice, summary.notices)]
+    return [*notices, *(_Notice(line, line) for line in summary.notices)]
 
 
 def _describe_unsent(paths: Sequence[str], limit: int | None) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from trimast.jobs.answers import BadAnswers, add_answered_files
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import NONE, BadDescription
 from trimast.jobs.environments.archives import Archive, obtain_archive
@@ -15,13 +16,12 @@ from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import choose_for_engine
 from trimast.jobs.environments.summary_text import warn_about_differences
-from trimast.jobs.needs.answers import Undecided
-from trimast.jobs.needs.settlement import settle_needs
 from trimast.jobs.plan import Plan
 from trimast.jobs.project_files import warn_once
 from trimast.jobs.provenance import collect_engine_provenance
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.uploads import attach_environment, attach_files
+from trimast.jobs.variables import add_variables
 from trimast.net.errors import InvalidRequest
 
 RETRY_AFTER_S: Final = 300.0
@@ -95,9 +95,10 @@ def prepare_workers(
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
 
     try:
-        plan = settle_needs(Plan(job, sources, archive, is_engine=True).with_files())
+        planned = job if sources.project is None else add_answered_files(job, sources.project)
+        plan = Plan(planned, sources, archive, is_engine=True).with_files()
         plan = attach_files(cluster.api, plan)
-    except Undecided:
+    except BadAnswers:
         raise
     except (BadDescription, InvalidRequest) as error:
         if sources.project is None or job.has_project:
@@ -106,6 +107,7 @@ def prepare_workers(
         setup = prepare_workers(cluster, fields, python=python, needs=needs, sends_project=False)
         warn_once(f"the agents must share {sources.project}, which cannot be sent; {error}")
         return setup
+    plan = add_variables(plan)
     summary = plan.summarize()
     if archive is not None and is_optional and sources.requirements != (CURRENT,):
         summary = summary.compared_with([Path(sys.prefix)])
@@ -123,7 +125,7 @@ def prepare_workers(
 
     command = [python or sys.executable]
     # The fields that imply a sandbox on a local cluster are removed, so `clean` must say it.
-    is_clean = job.is_local and not job.inherits_environment
+    is_clean = job.clean or (job.is_local and not job.inherits_environment)
     worker = job._replace(files=(), exclude=(), extras=(), groups=(), python_version="")
     uploaded = worker._replace(project=NONE, requirements=[NONE], clean=is_clean).to_fields()
     if uploaded.get("provenance") is None:

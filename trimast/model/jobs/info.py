@@ -160,6 +160,7 @@ class JobRun(Value):
         checkpoint: The directory of the sandbox that follows an instance, or "".
         parameters: The names of the values in each item; see `JobItems`.
         traits: Derived from `template`, whatever was passed or stored.
+        variables_digest: The key of its inherited variables in `JobsState.variables`, or b"".
     """
 
     template: TaskInfo
@@ -179,6 +180,7 @@ class JobRun(Value):
     checkpoint: Annotated[str, Since(FeatureGate.CHECKPOINTS)] = ""
     parameters: Annotated[tuple[str, ...], Since(FeatureGate.PARAMETERS)] = ()
     traits: JobTraits = NO_TRAITS
+    variables_digest: Annotated[bytes, Since(FeatureGate.INHERITED_VARIABLES)] = b""
 
     def __post_init__(self) -> None:
         force_setattr(self, "traits", read_traits(self.template))

@@ -46,7 +46,7 @@ _HARMLESS_OPTION: Final = (
 )
 """An option with which a shell still runs a script, and takes no code from its arguments."""
 _NESTED_SHELL: Final = re.compile(
-    rf"(?<![\w.-])(({'|'.join(_SHELLS)})(?!( ({_HARMLESS_OPTION})){{1,9}} [\w./])( -|$)"
+    rf"(?<![\w.-])(({'|'.join(_SHELLS)})(?!(?: (?:{_HARMLESS_OPTION})){{1,9}} [\w./])( -|$)"
     rf"|({'|'.join(_OTHER_SHELLS)}) )",
     re.MULTILINE,
 )

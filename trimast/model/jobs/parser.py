@@ -51,6 +51,7 @@ from trimast.model.jobs.spec_parts import (
 )
 from trimast.model.jobs.uses import parse_uses
 from trimast.model.jobs.validation import check_job
+from trimast.model.jobs.variables import validate_inherited
 from trimast.model.jobs.volume_syntax import parse_volumes
 from trimast.model.jobs.volumes import VolumeClaim
 from trimast.model.notifications import Event, check_recipient
@@ -95,6 +96,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     spec = load_spec(JobSpec, fields)
     if spec.nodes or spec.ntasks:
         spec = _apply_nodes(spec, fields)
+    if spec.inherited_env:
+        _check_inherited(spec)
     grid = Grid(spec.items or (), spec.grid)
     if spec.items and not grid.values and spec.command in ("{}", ["{}"]):
         spec = replace(spec, command=["/bin/sh", "-c", "{}"])  # The items are commands.
@@ -179,6 +182,16 @@ def _apply_nodes(spec: JobSpec, fields: Mapping[str, Any]) -> JobSpec:
     if spec.network not in (None, Network.HOST):
         raise ValueError("nodes: several need the network `host`; omit `network`")
     return replace(spec, ntasks=tasks, count=spec.nodes, gang=True, max_per_agent=1, max_failed=0)
+
+
+def _check_inherited(spec: JobSpec) -> None:
+    if spec.service or spec.cron or spec.shared or spec.image:
+        raise ValueError(
+            "inherited_env: is not for services, cron jobs, shared jobs and images; use `env` or"
+            " `secrets`"
+        )
+    if error := validate_inherited(spec.inherited_env):
+        raise ValueError(f"inherited_env: {error}")
 
 
 def _check_every_agent(spec: JobSpec, claims: tuple[VolumeClaim, ...]) -> None:

@@ -9,13 +9,12 @@ from trimast.model.jobs.choices import ROTATED
 RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
 RESULT_FILE: Final = "result.json"
 """The file whose values appear in the table of a job's results."""
+PLACEHOLDER_LIST: Final = ".trimast-placeholders"
+"""The entry of `uris` that lists the placeholders of a job; see `placeholder_files.py`."""
 STDIN_FILE: Final = ".trimast-stdin"
 """The entry of `uris` that becomes the stdin of a job's tasks."""
 CWD_VARIABLE: Final = "TRIMAST_CWD"
 """Tells the agent the `cwd` of a job."""
-PIPES_VARIABLE: Final = "TRIMAST_PIPES"
-"""Tells the agent that a file of the job `names_own_streams`."""
-_OWN_STREAMS: Final = ("/dev/stdout", "/dev/stderr", "/fd/1", "/fd/2")
 KNOWN_HIDDEN_RESULTS: Final = frozenset({".RData", ".coverage", ".hydra"})
 """The hidden names under which programs write results instead of settings."""
 
@@ -34,11 +33,6 @@ def list_result_paths(cwd: str) -> list[str]:
     if path == RESULT_FILE or path.startswith(("/", "../")):
         return [RESULT_FILE]
     return [path, RESULT_FILE]
-
-
-def names_own_streams(code: str) -> bool:
-    """Return whether a command or a program has a path of its own stdout or stderr."""
-    return any(path in code for path in _OWN_STREAMS)
 
 
 def is_output_name(name: str) -> bool:

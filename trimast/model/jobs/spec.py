@@ -100,6 +100,9 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         dict[str, str],
         doc("Environment variables.", metavar="NAME[=VALUE]", example={"DEBUG": "1"}),
     ] = {}
+    inherited_env: Annotated[
+        dict[str, str], doc("Encrypted defaults of `env`. Clients fill it in.", option=None)
+    ] = {}
     secrets: Annotated[
         Annotated[list[str | SecretSpec], Meta(max_length=USES_MAX)],
         doc(
