@@ -36,6 +36,8 @@ from trimast.output.protocol import PEER_PREFIX
 EXECUTOR_PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")
 NODE_CALL_PATH: Final = "/nodes/call"
 NODE_RUN_PATH: Final = "/nodes/run"
+NODE_FILES_PATH: Final = "/nodes/files"
+NODE_SYNC_PATH: Final = "/nodes/sync"
 if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
     from trimast.auth.identification import Identifier
     from trimast.auth.own_identity import OwnIdentity
@@ -81,7 +83,7 @@ class AgentAccess:
             restrict_to_local_users(
                 app,
                 LocalUsers(self._allow_users, registry),
-                open_paths=(*EXECUTOR_PATHS, NODE_CALL_PATH),
+                open_paths=(*EXECUTOR_PATHS, NODE_CALL_PATH, NODE_FILES_PATH),
             )
             return
         from trimast.auth.identification import Identifier
@@ -141,7 +143,7 @@ AGENT_ROUTES: Final = Routes(
         # `PeerRoute` checks the caller.
         (f"{PEER_PREFIX}/jobs/[^/]+/(files|checkpoint)", "GET HEAD", None),
         (
-            f"{NODE_CALL_PATH}|{NODE_RUN_PATH}",
+            f"{NODE_CALL_PATH}|{NODE_RUN_PATH}|{NODE_FILES_PATH}|{NODE_SYNC_PATH}/[a-z]+",
             "POST",
             None,
         ),  # `NodeRoutes` checks the key of the attempt.

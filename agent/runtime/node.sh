@@ -1,9 +1,8 @@
 #!/bin/bash
 # Runs in each instance of a job with `nodes`: the first one runs the command, and the others wait for its exit.
 #
-# nodes.py puts this program into the task's environment, after node_files.sh and mpi.sh, and defines `_key_file` and
-# `_lost_code`. The name under which the program is called selects its function; see the end. It needs bash, coreutils,
-# find, flock and tar.
+# nodes.py puts this program into the task's environment, after mpi.sh, and defines `_key_file` and `_lost_code`.
+# The name under which the program is called selects its function; see the end. It needs bash, coreutils and flock.
 set +eu +o pipefail
 # The sandbox has one path on all nodes.
 _state=${TRIMAST_NODE_STATE:-$MESOS_SANDBOX/.trimast-node}
@@ -34,9 +33,12 @@ _export_node_variables() {
     export PRTE_MCA_plm_ssh_no_tree_spawn=1 PRTE_MCA_prte_leave_session_attached=1
     # Beside the variables of Slurm, Open MPI would call srun.
     export OMPI_MCA_plm=^slurm OMPI_MCA_ras=^slurm PRTE_MCA_plm=^slurm PRTE_MCA_ras=^slurm
+    export I_MPI_HYDRA_BOOTSTRAP=rsh I_MPI_HYDRA_BOOTSTRAP_EXEC=$_rsh I_MPI_HYDRA_HOST_FILE=$_state/mpich-hosts
+    export I_MPI_HYDRA_BRANCH_COUNT=0 I_MPI_PIN=${I_MPI_PIN:-off} I_MPI_GTOOL=${I_MPI_GTOOL:-$_state/trimast-intel-rank:all}
     _export_mpi_guards "$_state"
     # MPICH would otherwise publish the name of this machine, which the others may not resolve.
-    [[ -z $TRIMAST_NODE_INTERFACE ]] || export HYDRA_IFACE=${HYDRA_IFACE:-$TRIMAST_NODE_INTERFACE}
+    [[ $TRIMAST_NODE_INTERFACE ]] || return 0
+    export HYDRA_IFACE=${HYDRA_IFACE:-$TRIMAST_NODE_INTERFACE} I_MPI_HYDRA_IFACE=${I_MPI_HYDRA_IFACE:-$TRIMAST_NODE_INTERFACE}
 }
 
 _start() {
@@ -46,8 +48,8 @@ _start() {
     [[ -z $_prefix ]] || ln -s "$_prefix" "$_state/environment" || exit
     printf '#!/bin/bash\n%s\n' "$TRIMAST_NODE_RUNTIME" >"$_state/trimast-rsh" || exit
     chmod +x "$_state/trimast-rsh" && _install_mpi_guards "$_state" || exit
-    for _name in node exchange rank; do ln -s trimast-rsh "$_state/trimast-$_name" || exit; done
-    (cd "$MESOS_SANDBOX" && _list_files) >"$_state/initial" || exit
+    for _name in node exchange rank intel-rank; do ln -s trimast-rsh "$_state/trimast-$_name" || exit; done
+    _begin_exchange || exit
     IFS=, read -ra _tasks <<<"$TRIMAST_NODE_TASKS"
     for _node in "${!_hosts[@]}"; do
         echo "${_hosts[_node]}:${_tasks[_node]}" >>"$_state/mpich-hosts"
@@ -61,7 +63,7 @@ _start() {
 #
 # As with ssh, a shell on the node runs the words, and the exit code is 255 if the connection fails. NODE is an address,
 # a number, or on the first node a host name. The command gets this directory, and the node's own environment with the
-# changes that were made here. With `--bulk` as the first word, input is sent in large pieces instead of at once.
+# changes that were made here.
 
 _print_changed_environment() {
     local _entry _name _pid
@@ -84,7 +86,7 @@ _print_changed_environment() {
 _send_input() {
     local _chunk=$_state/chunk.$$ _size LC_ALL=C
     printf '%x\r\n%s\0\r\n' $((${#1} + 1)) "$1"
-    while dd bs=4M count=1 $_fill status=none of="$_chunk" && [[ -s $_chunk ]]; do
+    while dd bs=4M count=1 status=none of="$_chunk" && [[ -s $_chunk ]]; do
         _size=$(stat -c %s "$_chunk") && printf '%x\r\n' "$_size" && cat "$_chunk" && printf '\r\n' || return
     done
     printf '0\r\n\r\n'
@@ -108,16 +110,24 @@ _receive_output() {
     _fail "the agent of this node has closed the connection"
 }
 
+# Sends the head of a request for the path $1, with further headers, and leaves the connection in `_agent`.
+_call_agent() {
+    local _key _host=${TRIMAST_NODE_AGENT%:*}
+    _key=$(<"$TRIMAST_SECRETS/$_key_file") || _fail "cannot read the key of this job"
+    exec {_agent}<>"/dev/tcp/${_host//[][]/}/${TRIMAST_NODE_AGENT##*:}" || _fail "cannot reach the agent of this node"
+    printf '%s\r\n' "POST $1 HTTP/1.1" "Host: $TRIMAST_NODE_AGENT" "Trimast-Task: $TRIMAST_TASK_ID" \
+        "Trimast-Node-Key: $_key" "${@:2}" "" >&"$_agent"
+}
+
 _rsh() {
-    local _number _key _script _agent _sender _code _launcher= _fill= _call _host=${TRIMAST_NODE_AGENT%:*}
+    local _number _script _agent _sender _code _launcher= _call
     _node=
     case $* in
-    *hydra_pmi_proxy*) _launcher=mpich ;;
+    *hydra_pmi_proxy* | *hydra_bstrap_proxy*) _launcher=mpich ;;
     *[op]rted\ *) _launcher=open-mpi ;;
     esac
     # MPICH would wait forever for a proxy that cannot start. It gets a moment to print the cause.
     [[ $_launcher != mpich ]] || trap '(($? != 127)) && [[ $_node ]] || { sleep 1; kill -KILL $PPID; }' EXIT
-    [[ $1 != --bulk ]] || _fill=iflag=fullblock
     while [[ $1 == -* ]]; do shift; done
     for _number in "${!_hosts[@]}"; do
         if [[ -z $_node && ($1 == "$_number" || $1 == "${_hosts[_number]}") ]]; then _node=$_number; fi
@@ -125,18 +135,15 @@ _rsh() {
     [[ $_node || ! -f $_state/names/${1%%.*} ]] || _node=$(<"$_state/names/${1%%.*}")
     [[ $_node ]] || _fail "$1 is not a node of this job, which has $TRIMAST_NODE_HOSTS"
     shift
-    [[ -z $_launcher ]] || _exchange send "$_node" || exit 127
     # The processes on the other node get a stop signal there, and need this connection until they have exited.
     trap '' "${_stop_signals[@]}"
+    [[ -z $_launcher ]] || _exchange send "$_node" || exit 127
     if [[ $1 != _watch ]]; then exec {_call}>>"$_state/calls" && flock -s "$_call"; fi
     _script=$(_print_changed_environment) || _fail "cannot read the initial environment of this node"
     [[ -z $_launcher || -z $SLURM_NODEID ]] || _script+=$'\n'"export SLURM_NODEID=$_node SLURMD_NODENAME=${_hosts[_node]}"
     _script+=$'\n'"mkdir -p ${PWD@Q} && cd ${PWD@Q} || exit 255"$'\n'$*
     [[ -z $TRIMAST_NODE_PREFIX ]] || _script=${_script//"$TRIMAST_NODE_PREFIX"/$_state/environment}
-    _key=$(<"$TRIMAST_SECRETS/$_key_file") || _fail "cannot read the key of this job"
-    exec {_agent}<>"/dev/tcp/${_host//[][]/}/${TRIMAST_NODE_AGENT##*:}" || _fail "cannot reach the agent of this node"
-    printf '%s\r\n' "POST /nodes/call HTTP/1.1" "Host: $TRIMAST_NODE_AGENT" "Transfer-Encoding: chunked" \
-        "Trimast-Task: $TRIMAST_TASK_ID" "Trimast-Node: $_node" "Trimast-Node-Key: $_key" "" >&"$_agent"
+    _call_agent /nodes/call "Transfer-Encoding: chunked" "Trimast-Node: $_node"
     # With its own process group, the sender can be killed together with a `dd` that waits for input.
     set -m
     _send_input "$_script" <&0 >&"$_agent" &
@@ -161,6 +168,82 @@ _serve() {
     eval "$_script"
 }
 
+# Files
+#
+# The agents exchange the changed files around each step; see node_files.py.
+
+# Asks the agent for the action $1, with the other arguments.
+_ask_for_files() (
+    local _agent IFS=$'\n' LC_ALL=C
+    local _body=$*
+    unset IFS
+    trap '' "${_stop_signals[@]}"
+    _call_agent /nodes/files "Content-Length: ${#_body}"
+    printf %s "$_body" >&"$_agent"
+    _receive_output <&"$_agent"
+)
+
+_begin_exchange() {
+    local _path _own=()
+    while read -r _path; do
+        [[ $_path != "$MESOS_SANDBOX"/* ]] || _own+=("${_path#"$MESOS_SANDBOX"/}")
+    done < <(echo "$TRIMAST_CHECKPOINT" && cut -d ' ' -f 5 /proc/self/mountinfo)
+    _ask_for_files begin "${_own[@]}"
+}
+
+# trimast-exchange send|fetch NODE...
+#
+# It does nothing except on the first node.
+_exchange() {
+    ((TRIMAST_TASK_NUMBER == 0)) && [[ -d $_state && (! -e $_state/ended || $_is_last) ]] || return 0
+    [[ ! -e $_state/diverged ]] && _ask_for_files "$@" && return
+    # The script may ignore the exit code, so this also fails the job.
+    : >"$_state/diverged"
+    return 255
+}
+
+# Fetches what no step has, after the end of the command.
+_exchange_finally() (
+    local _is_last=1
+    trap '' "${_stop_signals[@]}"
+    # During a stop, tasks may outlive the command to save their work.
+    [[ ! -e $_state/stopping ]] || flock "$_state/calls" true
+    : >"$_state/ended"
+    _exchange fetch "${!_hosts[@]}"
+)
+
+# trimast-rank COMMAND...
+#
+# Open MPI waits for its ranks, but not for `trimast-rsh`. So the last rank of a node has its files fetched.
+_run_rank() {
+    local _code _ended=$_state/ranks.$PPID
+    # Open MPI would try the bridges of agents, which have one address on all nodes.
+    if [[ -z $OMPI_MCA_btl_tcp_if_include$OMPI_MCA_btl_tcp_if_exclude && $(</proc/net/dev) =~ (trimast|podman)[0-9]+: ]]; then
+        export OMPI_MCA_btl_tcp_if_include=$TRIMAST_NODE_INTERFACE
+    fi
+    ((TRIMAST_TASK_NUMBER)) || exec "$@"
+    trap : "${_stop_signals[@]}"
+    "$@"
+    _code=$?
+    echo >>"$_ended"
+    if (($(wc -l <"$_ended") == OMPI_COMM_WORLD_LOCAL_SIZE)); then
+        "$TRIMAST_RSH" 0 _exchange fetch "$TRIMAST_TASK_NUMBER" </dev/null || ((_code)) || _code=255
+    fi
+    return $_code
+}
+
+# trimast-intel-rank COMMAND...
+#
+# Intel MPI gives all ranks the environment of the first node, and so its GPUs. The parent has that of this node.
+_run_intel_rank() {
+    local _entry
+    while IFS= read -rd '' _entry; do
+        [[ ! $_entry =~ ^(TRIMAST_|SLURMD?_NODE|[A-Z]+_(VISIBLE_DEVICES|SOCKET_IFNAME)=) ]] || export "$_entry"
+    done <"/proc/$PPID/environ"
+    [[ $(type -P -- "$1") || ! -x $1 ]] || set -- "./$1" "${@:2}"
+    exec "$@"
+}
+
 # The life of an instance
 #
 # The first node keeps a `_watch` running on each other node. Its end is how either side learns that the other is gone.
@@ -178,7 +261,7 @@ _watch() {
     echo watched >&3
     echo "ready ${HOSTNAME%%.*}"
     read -r _request _files || return
-    [[ $_files == keep ]] || _remove_copies
+    [[ $_files == keep ]] || _ask_for_files leave
     echo left
     [[ $_request != release ]] || echo released >&3
 }
@@ -276,8 +359,9 @@ case ${0##*/} in
 trimast-start) _start "$@" ;;
 trimast-serve) _serve ;;
 trimast-rsh) _rsh "$@" ;;
-trimast-exchange) _exchange_with_all "$@" ;;
+trimast-exchange) trap '' "${_stop_signals[@]}" && _exchange "$@" ;;
 trimast-rank) _run_rank "$@" ;;
+trimast-intel-rank) _run_intel_rank "$@" ;;
 trimast-node)
     trap 'rm -rf "$_state"' EXIT
     echo $$ >"$_state/pid"

@@ -1,5 +1,6 @@
 """Prepares the instances of a job with `nodes`. `node.sh` is the part that runs in them."""
 
+import os
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -12,6 +13,7 @@ from trimast.model.jobs.info import InstanceId
 from trimast.model.task import has_image, network_of
 from trimast.process.shell_code import MPI_GUARDS, load_shell_code
 
+_NCCL_SETTINGS: Final = "/etc/nccl.conf"
 _ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_NODE_RUNTIME"')
 SERVE_COMMAND: Final = (*_ENTRY, "trimast-serve")
 """The only command that another node can start. It reads a script from its input."""
@@ -43,9 +45,10 @@ def describe_node(order: StartProcess, agent_address: str) -> dict[str, str]:
 
 
 def describe_interface(order: StartProcess) -> dict[str, str]:
-    """Return the variable without which PyTorch would publish the name of this machine to a gang.
+    """Return the variables that make the libraries of a gang use this agent's address.
 
-    The other machines may not resolve that name, or it may stand for loopback. This blocks.
+    Gloo would publish the machine's name, which may stand for loopback. NCCL may choose a bridge,
+    which has one address on all agents. This blocks.
     """
     uses_pytorch = "MASTER_ADDR" in dict(order.task.command.environment)
     if len(order.options.peers) < 2 or not uses_pytorch or has_image(order.task):
@@ -53,7 +56,9 @@ def describe_interface(order: StartProcess) -> dict[str, str]:
     interface = _find_interface(order)
     if not interface or network_of(order.task) is not Network.HOST:
         return {}
-    return {"GLOO_SOCKET_IFNAME": interface}
+    if os.path.exists(_NCCL_SETTINGS):
+        return {"GLOO_SOCKET_IFNAME": interface}  # The variable would override the operator.
+    return {"GLOO_SOCKET_IFNAME": interface, "NCCL_SOCKET_IFNAME": f"={interface}"}
 
 
 def _find_interface(order: StartProcess) -> str:
@@ -72,5 +77,5 @@ def _find_interface(order: StartProcess) -> str:
 @cache
 def _load_runtime() -> str:
     here = Path(__file__)
-    code = load_shell_code(MPI_GUARDS, here.with_name("node_files.sh"), here.with_name("node.sh"))
+    code = load_shell_code(MPI_GUARDS, here.with_name("node.sh"))
     return "\n".join([f"_key_file={NODE_KEY}", f"_lost_code={NODE_LOST_EXIT_CODE}", code])

@@ -298,7 +298,11 @@ def record_input(sandbox: Path, checkpoint: str = "") -> None:
     except TreeTooLarge:
         sidecar, newest_ns = _encode_digests(sandbox, checkpoint)
     write_sidecar(sandbox, Sidecar.INPUT, sidecar)
-    # File times advance in ticks. A change within the tick of the copy would go unnoticed.
+    wait_for_next_tick(newest_ns)
+
+
+def wait_for_next_tick(newest_ns: int) -> None:
+    """Wait until a changed file gets a later time than this one. File times advance in ticks."""
     while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= TICK_NS_MAX:
         time.sleep(0.001)
 

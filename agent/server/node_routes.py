@@ -6,28 +6,40 @@ own start orders, so that neither needs a leader. The request body is the input 
 
 `/nodes/run` responds as `/exec` does. The caller of `/nodes/call` is a shell script, so each HTTP
 chunk of that response is a frame: `o` and stdout, `e` and stderr, or last `x` and the exit code.
+
+`/nodes/files` and `/nodes/sync/ACTION` are the same pair for the exchange of files.
 """
 
 import asyncio
 import base64
 import hmac
 import json
+import os
 import time
 from collections import Counter
-from collections.abc import AsyncIterable, AsyncIterator, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Final
 
 from aiohttp import ClientError, ClientTimeout, web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from trimast.agent.auth.guard import NODE_CALL_PATH, NODE_RUN_PATH, AgentAccess
+from trimast.agent.auth.guard import (
+    NODE_CALL_PATH,
+    NODE_FILES_PATH,
+    NODE_RUN_PATH,
+    NODE_SYNC_PATH,
+    AgentAccess,
+)
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
+from trimast.agent.runtime.node_files import ExchangeFailed
 from trimast.agent.runtime.nodes import SERVE_COMMAND
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.exec_routes import ExecRefused, stream_process, wait_for_disconnect
+from trimast.agent.server.node_exchanges import NodeExchange
 from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.principal import RulesMissing, Unidentified, acting_for
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
@@ -53,10 +65,12 @@ KEEPALIVE_IDLE_S: Final = 15
 CONNECTION_FAILED: Final = 255
 """The exit code that ssh has in this case."""
 _NOT_STARTED: Final = 404
+_FORGET_EVERY_S: Final = 5.0
+_PeerHandler = Callable[[web.Request, Task], Awaitable[web.StreamResponse]]
 
 
 class NodeRoutes:
-    """The handlers of both routes."""
+    """The handlers of these routes."""
 
     def __init__(
         self,
@@ -70,10 +84,15 @@ class NodeRoutes:
         self._sandboxes = sandboxes
         self._exec_processes = exec_processes
         self._open_calls = Counter[TaskKey]()
+        self._exchanges: dict[LaunchId, NodeExchange] = {}
 
     def mount(self, for_agents: web.Application, for_tasks: web.Application) -> None:
-        for_agents.router.add_post(NODE_RUN_PATH, self._run)
+        run = partial(self._serve_peer, self._run)
+        sync = partial(self._serve_peer, self._sync)
+        for_agents.router.add_post(NODE_RUN_PATH, run)
+        for_agents.router.add_post(f"{NODE_SYNC_PATH}/{{action:accept|offer}}", sync)
         for_tasks.router.add_post(NODE_CALL_PATH, self._call)
+        for_tasks.router.add_post(NODE_FILES_PATH, self._exchange_files)
 
     def _authenticate(self, request: web.Request) -> Task:
         """Return the live task that a request names, if the key is right. Raises ExecRefused."""
@@ -102,10 +121,10 @@ class NodeRoutes:
             if not self._open_calls[task.key]:
                 del self._open_calls[task.key]
 
-    async def _run(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_peer(self, handler: _PeerHandler, request: web.Request) -> web.StreamResponse:
         identifier = self._access.identifier
         if identifier is None:
-            return await self._run_command(request, caller_key="")
+            return await self._admit_peer(handler, request, caller_key="")
         certificate = certificate_of(request)
         if certificate is None:
             return json_error(401, "this route needs the certificate of an agent")
@@ -115,27 +134,129 @@ class NodeRoutes:
         except (RulesMissing, Unidentified) as reason:
             return json_error(401, str(reason))
         with acting_for(principal):
-            return await self._run_command(request, caller_key=parsed.key.hex())
+            return await self._admit_peer(handler, request, caller_key=parsed.key.hex())
 
-    async def _run_command(self, request: web.Request, caller_key: str) -> web.StreamResponse:
+    async def _admit_peer(
+        self, handler: _PeerHandler, request: web.Request, caller_key: str
+    ) -> web.StreamResponse:
         try:
             task = self._authenticate(request)
             if not any(agent.startswith(f"{caller_key}@") for agent in task.options.node_agents):
                 reason = "the caller is not the agent of another node"
                 record_refused(f"run in task {task.key.task_id} for another node", reason)
                 raise ExecRefused(403, reason)
-            sandbox = self._sandboxes.find(task.key, task.fence)
-            if sandbox is None or task.phase is not Phase.RUNNING:
-                raise ExecRefused(_NOT_STARTED, "its instance has not started")
-            launch = LaunchId(task.key, task.fence)
-            order = ExecOrder(launch, SERVE_COMMAND[0], [*SERVE_COMMAND], sandbox, has_pipes=True)
-            record_run(f"run in task {task.key.task_id} for another node")
             with self._counting(task):
-                return await self._stream(request, order)
+                return await handler(request, task)
         except ExecRefused as error:
             return json_error(error.status, str(error))
         except ExecFailed as failure:
             return json_error(503, f"the command cannot run: {failure}")
+
+    async def _run(self, request: web.Request, task: Task) -> web.StreamResponse:
+        sandbox = self._sandboxes.find(task.key, task.fence)
+        if sandbox is None or task.phase is not Phase.RUNNING:
+            raise ExecRefused(_NOT_STARTED, "its instance has not started")
+        launch = LaunchId(task.key, task.fence)
+        order = ExecOrder(launch, SERVE_COMMAND[0], [*SERVE_COMMAND], sandbox, has_pipes=True)
+        record_run(f"run in task {task.key.task_id} for another node")
+        return await self._stream(request, order)
+
+    async def _sync(self, request: web.Request, task: Task) -> web.StreamResponse:
+        """Accept the changes of the first node, or offer those of this one."""
+        _watch_peer(request.transport)
+        response = web.StreamResponse()
+        try:
+            exchange = self._find_exchange(task)
+            if 0 not in exchange.files.unsent:
+                raise ExchangeFailed("the first node begins all exchanges")
+            if request.match_info["action"] == "accept":
+                await exchange.apply_changes(0, request.content)
+                return web.Response()
+            await asyncio.to_thread(exchange.files.scan)
+        except (ExchangeFailed, OSError, ValueError) as error:
+            with suppress(OSError):
+                await request.release()  # The sender reads no response before it has sent all.
+            return json_error(409, str(error))
+        with suppress(OSError):  # The other node may be gone.
+            await response.prepare(request)
+            async for block in exchange.read_changes(0):
+                await response.write(block)
+        return response
+
+    async def _exchange_files(self, request: web.Request) -> web.StreamResponse:
+        """Run the action in the first line of the body. The other lines are its arguments."""
+        response = web.StreamResponse()
+        try:
+            task = self._authenticate(request)
+            action, *arguments = os.fsdecode(await request.read()).split("\n")
+            with self._counting(task):
+                frames = await asyncio.shield(self._run_action(request, task, action, arguments))
+        except ExecRefused as error:
+            return json_error(error.status, str(error))
+        with suppress(OSError):  # The task may disconnect.
+            await response.prepare(request)
+            for frame in frames:
+                await response.write(frame)
+        return response
+
+    async def _run_action(
+        self, request: web.Request, task: Task, action: str, arguments: list[str]
+    ) -> list[bytes]:
+        try:
+            if action == "begin":
+                await self._begin_exchange(task, own_paths=arguments)
+            elif action == "leave" and 0 in self._find_exchange(task).files.unsent:
+                await asyncio.to_thread(self._find_exchange(task).files.remove_copies)
+            elif action in ("send", "fetch"):
+                locate = partial(self._locate, request, task)
+                exchange = self._find_exchange(task)
+                await exchange.exchange(map(int, arguments), locate, is_sending=action == "send")
+            else:
+                raise ExchangeFailed("this node has no such action")
+        except (ExchangeFailed, OSError, ValueError) as error:
+            return [os.fsencode(f"etrimast: {error}\n"), b"x%d" % CONNECTION_FAILED]
+        return [b"x0"]
+
+    async def _begin_exchange(self, task: Task, own_paths: list[str]) -> None:
+        launch = LaunchId(task.key, task.fence)
+        sandbox = self._sandboxes.find(task.key, task.fence)
+        if sandbox is None or launch in self._exchanges:
+            raise ExchangeFailed("the exchange of files cannot begin again")
+
+        def is_live() -> bool:
+            present = self._state.tasks.get(launch.key)
+            return present is not None and present.fence == launch.fence and present.is_live
+
+        is_first = InstanceId.parse(task.key.task_id).number == 0
+        peers = range(1, len(task.options.node_agents)) if is_first else [0]
+        exchange = NodeExchange(sandbox, peers, own_paths, is_live)
+        self._exchanges[launch] = exchange
+        self._forget_when_finished(launch)
+        await asyncio.to_thread(exchange.files.begin, is_first=is_first)
+
+    def _forget_when_finished(self, launch: LaunchId) -> None:
+        if self._exchanges[launch].is_live():
+            loop = asyncio.get_running_loop()
+            loop.call_later(_FORGET_EVERY_S, self._forget_when_finished, launch)
+        else:
+            del self._exchanges[launch]
+
+    def _find_exchange(self, task: Task) -> NodeExchange:
+        exchange = self._exchanges.get(LaunchId(task.key, task.fence))
+        if exchange is None:
+            raise ExchangeFailed("the agent has restarted")
+        return exchange
+
+    def _locate(
+        self, request: web.Request, task: Task, node: int
+    ) -> tuple[HttpPeer, dict[str, str]]:
+        """Return the agent of another node, and the headers of a request for that node."""
+        key, _, address = task.options.node_agents[node].partition("@")
+        headers = {
+            TASK_HEADER: _task_id_of_node(task, node),
+            KEY_HEADER: request.headers[KEY_HEADER],
+        }
+        return HttpPeer(address, self._access.identity, key=key), headers
 
     async def _stream(self, request: web.Request, order: ExecOrder) -> web.StreamResponse:
         """Run a command until it exits, or the other node is gone. Raises ExecFailed."""
@@ -167,17 +288,12 @@ class NodeRoutes:
         self, request: web.Request, response: web.StreamResponse, task: Task, node: int
     ) -> None:
         """Run the command on another node, and respond with its output and exit code."""
-        key, _, address = task.options.node_agents[node].partition("@")
-        peer = HttpPeer(address, self._access.identity, key=key)
-        headers = {
-            TASK_HEADER: _task_id_of_node(task, node),
-            KEY_HEADER: request.headers[KEY_HEADER],
-        }
+        peer, headers = self._locate(request, task, node)
         try:
             exit_code = await _run_remotely(peer, headers, request, response)
         except (ExecRefused, ClientError, HttpProcessingError, TimeoutError, ValueError) as error:
             reason = str(error) or "it does not respond"
-            message = f"trimast: cannot run a command on node {node}, at {address}: {reason}\n"
+            message = f"trimast: cannot run a command on node {node}, at {peer.address}: {reason}\n"
             await response.write(b"e" + message.encode())
             exit_code = CONNECTION_FAILED
         await response.write(b"x%d" % exit_code)

@@ -44,6 +44,7 @@ REVIEWED: Final = {
     """,
     "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
+        runtime/node_files:open_parent
         runtime/preparation:_grant_access sandbox/contents:write_sidecar
         sandbox/contents:read_sidecar launcher/placeholders:begin
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
@@ -63,6 +64,7 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
+        runtime/node_files:_remove_directory runtime/node_files:_stage runtime/node_files:_read
         sandbox/fetcher/sandbox_tree:symlink sandbox/placeholders:create_placeholders
         results/copy_writer:_write_file checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,

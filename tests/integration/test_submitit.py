@@ -71,13 +71,13 @@ def show_size(*_):
 SLURM_PARAMETERS = """
 executor.update_parameters(slurm_gres="gpu:1", slurm_mem="300M", slurm_setup=["export GREETING={}"])
 assert [call.result() for call in executor.map_array(show_size, "ab")] == [["0", "300", "{}"]] * 2
-executor.update_parameters(slurm_exclusive=True)
+executor.update_parameters(slurm_nodelist="a")
 try:
     executor.submit(show_size)
 except ValueError as error:
-    assert "slurm_exclusive=True: is not supported" in str(error)
+    assert "slurm_nodelist=" in str(error) and "is not supported" in str(error)
 else:
-    sys.exit("slurm_exclusive was ignored")
+    sys.exit("slurm_nodelist was ignored")
 """
 SLURM_SWEEP = """
 import hydra

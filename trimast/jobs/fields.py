@@ -262,6 +262,9 @@ class _CommonFields(TypedDict, total=False):
     """Pace of the rolling updates of a service."""
     scale: ScaleFields | None
     """Scale a service with its CPU use. Example: `{"min": 2, "max": 20, "cpu": 0.6}`."""
+    exclusive: bool | None
+    """Give each instance all CPUs, memory and GPUs of its agent. Its requests are then the minimum.
+    Default: `false`."""
     begin: str | datetime | None
     """Earliest start, in ISO 8601 with a zone. Clients also take a local time such as `18:00` or
     `Fri 18:00`, and the forms of sbatch such as `now+2hours`. Example: `"2030-01-31T18:00Z"`."""

@@ -98,6 +98,7 @@ class FeatureGate:
     ADOPT_RETURNING_ATTEMPTS: Final = _RELEASE_3_0
     REPEAT_STARTING: Final = _RELEASE_3_0
     USED_SERVICES: Final = _RELEASE_3_0
+    EXCLUSIVE_AGENTS: Final = _RELEASE_3_0
     KEEP_GIVEN_UP_VOLUMES: Final = _RELEASE_3_0
     VOLUMES_OF_OTHER_INSTANCES: Final = _RELEASE_3_0
     VOLUME_CREATORS: Final = _RELEASE_3_0
@@ -114,6 +115,7 @@ CAPABILITIES: Final = {
     "shares_gpus": _RELEASE_2_0,
     "copies_results": _RELEASE_2_1,
     "holds_leases": _RELEASE_2_1,
+    "exchanges_files": _RELEASE_3_0,
 }
 """The first version with each flag that an agent sets in its `Hello`."""
 

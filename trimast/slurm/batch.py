@@ -32,6 +32,7 @@ from trimast.model.jobs.variables import INHERITED_FIELD
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms
 lazy from trimast.jobs.slurm.runtime import describe_resources, load_runtime
+lazy from trimast.jobs.slurm.steps import list_refusals
 lazy from trimast.model.jobs.arrays import parse_array
 lazy from trimast.model.jobs.grid import Grid
 
@@ -42,6 +43,7 @@ _ECHOED_OPTIONS: Final = {
     "account": "SLURM_JOB_ACCOUNT",
     "cpus-per-gpu": "SLURM_CPUS_PER_GPU",
     "dependency": "SLURM_JOB_DEPENDENCY",
+    "gpu-bind": "SLURM_GPU_BIND",
     "ntasks-per-gpu": "SLURM_NTASKS_PER_GPU",
     "partition": "SLURM_JOB_PARTITION",
     "qos": "SLURM_JOB_QOS",
@@ -105,9 +107,17 @@ class BatchJob:
         self.warnings: list[str] = []
         directives = read_directives(script.text, script.path, self.warnings)
         variables = read_variables(os.environ, self.warnings)
-        self._request = Request(
-            [*directives, *variables, *terms], explicit, Layout.SCRIPT, list_agents
-        )
+        refusals = list(list_refusals(script.text, script.path)) if script.uses_slurm else []
+        self.warnings += [refusal.text for refusal in refusals if not refusal.is_certain]
+        errors = [refusal.text for refusal in refusals if refusal.is_certain]
+        try:
+            self._request = Request(
+                [*directives, *variables, *terms], explicit, Layout.SCRIPT, list_agents
+            )
+        except Untranslatable as error:
+            errors.insert(0, str(error))
+        if errors:
+            raise Untranslatable("\n".join(errors))
         self.warnings += self._request.warnings
         self.fields = dict(self._request.fields)
         self.waits = self._request.find("wait") is not None

@@ -252,9 +252,10 @@ def _place_version(
         wanted - left
     )
     for room, count in placed:
-        room.place(needed, count)
+        size = room.size_for(job).amounts
+        room.place(size, count)
         if room.agent_id in snapshot.rooms:
-            trial.taken.setdefault(room.agent_id, []).append((needed, count))
+            trial.taken.setdefault(room.agent_id, []).append((size, count))
         elif room.agent_id:
             demand.awaited.setdefault(name, []).append(room.agent_id)
         demand.wanted.add(room.agent_id)

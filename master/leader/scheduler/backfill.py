@@ -18,6 +18,7 @@ from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Outlooks, 
 from trimast.master.leader.scheduler.memory.reservations import Reservation
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.scheduler.time_limits import START_MS
+from trimast.master.leader.scheduler.whole_agents import size_on
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import InstanceId, JobInfo
@@ -142,6 +143,11 @@ def update_starts(state: JobScheduler, job: JobInfo, reservation: Reservation) -
             yield ()
     if not reservations.holds(job.name, agents):
         return slots
+    if job.policy.is_exclusive:
+        sizes = (
+            size_on(state, job, known).amounts for known in agents if known in state.registry.agents
+        )
+        reservation.whole = max(sizes, key=lambda size: size.scalars, default=reservation.whole)
     now_ms = reservations.now_ms
     starts_ms = _find_starts(job, agents, slots, lambda slot: max(now_ms, slot.latest_ms))
     reservations.review_by(min(starts_ms.values(), default=NEVER_MS))

@@ -82,7 +82,8 @@ class Queue(Struct, frozen=True):
 def describe_needs(job: JobInfo) -> str:
     """Return the resources and ports that each instance needs."""
     ports = f" and {pluralize(job.run.ports, 'port')}" if job.run.ports else ""
-    return f"{job.run.template.resources}{ports}"
+    whole = " and all the rest of its agent" if job.policy.is_exclusive else ""
+    return f"{job.run.template.resources}{ports}{whole}"
 
 
 def explain(
@@ -312,6 +313,7 @@ _ORDER = (
     UnschedulableReason.NO_NODE,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
+    UnschedulableReason.TOO_LARGE,
     UnschedulableReason.NOT_SERVED,
     UnschedulableReason.RESTRICTED,
     UnschedulableReason.CONSTRAINT,
@@ -334,6 +336,7 @@ _TEXTS = {
         _HAVE,
         "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
     ),
+    UnschedulableReason.TOO_LARGE: (_ARE, "larger than the limits of this exclusive job allow"),
     UnschedulableReason.NO_NODE: (
         _ARE,
         (
@@ -377,7 +380,11 @@ def _listed(names: Sequence[str]) -> str:
 def _detail(
     job: JobInfo, reason: UnschedulableReason | Unavailability, room: Room, holder_of: HolderOf
 ) -> str:
+    if reason is UnschedulableReason.TOO_LARGE:
+        return f"{room.agent_id} ({room.size_for(job)})"
     if reason is UnschedulableReason.BUSY:
+        if job.policy.is_exclusive:
+            job = job.with_resources(room.size_for(job))
         needed = job.run.template.resources.scalars
         free = room.free
         if room.loads and share_in(job.run.template.resources):

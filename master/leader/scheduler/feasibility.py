@@ -8,6 +8,7 @@ import copy
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from enum import Enum, StrEnum, auto
+from functools import reduce
 from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_names
@@ -30,6 +31,7 @@ from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
+from trimast.master.leader.scheduler.whole_agents import exceeds_limits, is_taken, size_on
 from trimast.master.leader.served_users import is_served
 from trimast.master.leader.usable_resources import usable_free, usable_loads, usable_total
 from trimast.master.registry.job_commands.concurrency import number_active
@@ -94,6 +96,8 @@ class UnschedulableReason(StrEnum):
     """The agent neither has nor can create free volumes for a waiting instance."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
+    TOO_LARGE = "too_large"
+    """The job is exclusive, and the whole agent exceeds a quota or a rule."""
     MAX_PER_AGENT = "max_per_agent"
     """The agent already runs `max_per_agent` instances of the job."""
     CLOSING = "closing"
@@ -115,6 +119,7 @@ class UnschedulableReason(StrEnum):
             UnschedulableReason.NO_NODE,
             UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
+            UnschedulableReason.TOO_LARGE,
         }
 
 
@@ -149,6 +154,7 @@ class Snapshot:
         planned: The resources that each role is assumed to use in addition.
         may_grow: Whether machines are assumed to be added, so that guarantees set nothing aside.
         pins: Where the instances under consideration have their data; None without volumes.
+        size: What an instance of an exclusive job is assumed to take, or None for the least.
     """
 
     def __init__(
@@ -169,6 +175,7 @@ class Snapshot:
         self.planned: dict[str, Resources] = {}
         self.may_grow = False
         self.pins: Pins | None = None
+        self.size: Resources | None = None
         if job.run.claims:
             self.consider(list_next_starts(state, job))
         self._may_backfill = may_backfill
@@ -189,6 +196,10 @@ class Snapshot:
         free = usable_free(cluster, agent_id)
         if self._is_barred is not None and self._is_barred(agent_id):
             free = NOTHING
+        # A service on every agent frees its part of a taken one whenever it restarts.
+        may_be_resident = self.job.policy.is_on_every_agent or is_imagined(self.job)
+        if not may_be_resident and is_taken(cluster.registry, agent_id):
+            free -= Resources.of({"cpus": free.scalar_milli("cpus")})
         room = Room(
             cluster.registry.agents[agent_id],
             usable_total(cluster, agent_id),
@@ -203,6 +214,9 @@ class Snapshot:
             volume_roots=("/",) if link is None else link.volume_roots,
             loads=usable_loads(cluster, agent_id),
         )
+        if self.job.policy.is_exclusive:
+            room.whole = size_on(cluster, self.job, agent_id)
+            room.is_too_large = exceeds_limits(cluster, self.job, room.whole)
         if self.environment is not None:
             room.builds = _count_builds(cluster, agent_id, self.environment)
         if link is not None and link.served_users is not None:
@@ -220,6 +234,15 @@ class Snapshot:
             reserved = reservations.on(agent_id, self.job, may_backfill=self._may_backfill)
             room.withhold(reserved + kept)
         return room
+
+    def find_size(self) -> Resources:
+        """Return what one instance counts against quotas and limits."""
+        job = self.job
+        if job.policy.is_exclusive and self.size is None:
+            groups = (agent_ids for _, agent_ids in _eligible_agents(self.cluster, job))
+            sizes = [size_on(self.cluster, job, agent_ids[0]) for agent_ids in groups if agent_ids]
+            self.size = reduce(Resources.common, sizes) if sizes else None
+        return self.size or job.run.template.resources
 
     def consider(self, numbers: Iterable[int]) -> Pins:
         """Assume that these instances of a job with volumes are the ones to start."""
@@ -319,7 +342,6 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     """Return the part of `assess` that needs no agents: `max_parallel`, rules and quotas."""
     cluster = snapshot.cluster
     job = snapshot.job
-    needed = job.run.template.resources
     least = wanted if job.policy.is_gang else 1
     # Proposed starts count, or two turns before a commit could both use the last slot.
     active = number_active(cluster.registry, job) + cluster.starts.count(job.name)
@@ -334,6 +356,7 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     if not order.has_quotas:
         return Verdict(count)
     cluster.update_shares()
+    needed = snapshot.find_size()
     released = dict(snapshot.released)
     if snapshot.replaced:
         holder = jobs_of(job.policy.role)
@@ -365,7 +388,7 @@ def _assess_rules(snapshot: Snapshot, wanted: int) -> Verdict:
         return Verdict(wanted)  # An imagined job stands for those of all users.
     if validate_job_rules(registry.job_rules, job):
         return Verdict(0, Obstacle.RULE)
-    needed = job.run.template.resources
+    needed = snapshot.find_size()
     left = find_user_headroom(snapshot.cluster, find_payer(registry, record), job.policy.role)
     # Only a service stops its own instances to make room. No room is reserved for other jobs.
     stopped = snapshot.stopped if job.policy.is_service else 0
@@ -390,7 +413,7 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     if cluster.registry.job_rules and validate_job_rules(cluster.registry.job_rules, job):
         return Obstacle.RULE
     limits = cluster.allocator.order.limits_of(job.policy.role)
-    if times_within(job.run.template.resources, limits, least) < least:
+    if limits and times_within(snapshot.find_size(), limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL
     eligible = _eligible_agents(cluster, job)
     if sum(min(per_agent, most) * len(agent_ids) for per_agent, agent_ids in eligible) < least:
@@ -458,6 +481,8 @@ def candidate_agents(
         if not free.scalar_milli("cpus"):  # Every job needs some.
             index.mark_full(agent_id)
         elif is_enough(job, free) and agent_id in agents:
+            if job.policy.is_exclusive and not free.covers(size_on(state, job, agent_id)):
+                return False
             is_excluded = bool(excluding) and index.rules_of(agent_id) in excluding
             return not is_excluded and agents[agent_id].satisfies(job)
         return False
@@ -473,7 +498,7 @@ def candidate_agents(
     if selected is not None:
         ranked = sorted(selected, key=lambda agent: count_unneeded(needed, selected[agent].total))
         return filter(accepts, ranked)
-    key = (needed, job.run.ports, job.policy.constraints, excluding, only)
+    key = (needed, job.run.ports, job.policy.constraints, excluding, only, job.policy.is_exclusive)
     return index.search(key, accepts, scarce_names(needed))
 
 
@@ -588,6 +613,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
     capacity = Capacity(room.total, room.can_bridge, room.volume_roots, NO_RULES, room.can_be_node)
     if reason := _validate_capacity(job, capacity):
         return reason
+    if room.is_too_large:
+        return UnschedulableReason.TOO_LARGE
     if unavailability := find_unavailability(agent, room.status):
         return unavailability
     if room.time_left_ms is not None and _is_too_late(job, room.time_left_ms):
@@ -598,6 +625,9 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:
         return UnschedulableReason.FAILING
+    if job.policy.is_exclusive and not room.free.covers(room.size_for(job)):
+        is_reserved = (room.free + room.withheld).covers(room.size_for(job))
+        return UnschedulableReason.RESERVED if is_reserved else UnschedulableReason.BUSY
     if is_enough(job, room.free, room.open_loads):
         return None
     has_reserved = room.withheld is not NOTHING or room.open_loads is not room.loads

@@ -92,7 +92,7 @@ class Placer:
         return best.agent_id
 
     def _take(self, room: Room, count: int) -> None:
-        room.place(self._job.run.template.resources, count)
+        room.place(room.size_for(self._job), count)
         if self._job.run.ports:
             picked = self._ports.pick(room.agent.info, room.free, count * self._job.run.ports)
             room.free -= as_resources(picked)
@@ -165,6 +165,8 @@ def score(job: JobInfo, room: Room) -> Score:
     if scarce_names(room.total):
         unneeded = count_unneeded(job.run.template.resources, room.total)
         stranded = measure_stranding(job.run.template.resources, room.total, room.unused)
+    if job.policy.is_exclusive:  # The smallest agent costs the least.
+        return unneeded, tuple(milli for _, milli in room.size_for(job).scalars), room.agent_id
     return unneeded, _rank_by_strategy(job, room, stranded), room.agent_id
 
 
@@ -207,7 +209,7 @@ def missing_share(job: JobInfo, room: Room) -> int:
     total = dict(room.total.scalars)
     shortfalls = (
         _WHOLE * (milli - free.get(name, 0)) // total.get(name, 1)
-        for name, milli in job.run.template.resources.scalars
+        for name, milli in room.size_for(job).scalars
     )
     return max(shortfalls, default=0)
 

@@ -424,6 +424,8 @@ def _reserve(
             reservations.drop(rival)
     reservation = Reservation.of(job, Purpose.STARVATION, Counter(), now_ms)
     reservation.instances = len(slots)
+    if info.policy.is_exclusive:
+        reservation.whole = Snapshot(state, info).find_size().amounts
     reservations.put(info.name, reservation)
     if not is_quota_only:
         reservation.outlooks = outlooks

@@ -6,6 +6,7 @@ from typing import Final
 from msgspec import Struct, field
 
 from trimast.master.leader.liveness.states import AgentStatus, Connection
+from trimast.master.leader.scheduler.whole_agents import fill_up
 from trimast.master.registry.records import AgentRecord
 from trimast.model.gpu_shares import (
     GPU_MILLI,
@@ -22,6 +23,7 @@ from trimast.model.gpu_shares import (
     without_share,
 )
 from trimast.model.ids import AgentId
+from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources
 
 _READY: Final = AgentStatus(Connection.READY)
@@ -50,6 +52,8 @@ class Room(Struct):
         is_releasable: Whether it is an idle machine of a pool.
         time_left_ms: The time until batch jobs must have left, or None.
         serves_owner: Whether it takes the work of the job's owner. True if unknown.
+        whole: What an instance of an exclusive job takes there, or None for all of `total`.
+        is_too_large: Whether the limits of an exclusive job never allow that much.
     """
 
     agent: AgentRecord
@@ -72,6 +76,14 @@ class Room(Struct):
     owed_shares: tuple[int, ...] = ()
     gpu_slots: tuple[int, ...] = ()
     serves_owner: bool = True
+    whole: Resources | None = None
+    is_too_large: bool = False
+
+    def size_for(self, job: JobInfo) -> Resources:
+        """Return what one instance takes on this agent."""
+        if not job.policy.is_exclusive:
+            return job.run.template.resources
+        return self.whole or fill_up(job, self.total)
 
     @property
     def agent_id(self) -> AgentId:

@@ -82,6 +82,8 @@ def try_to_start(
     if snapshot.pins is not None:
         for home in sorted(snapshot.pins.homes):
             snapshot.add(home)
+    if info.policy.is_exclusive:
+        allowed = _drop_costly_agents(snapshot, allowed)
     if not snapshot.rooms:
         return Obstacle.BUSY
     if info.policy.is_gang:
@@ -100,6 +102,20 @@ def try_to_start(
     if not placed:
         return Obstacle.BUSY
     return _promise(state, snapshot, job, placed, now_ms)
+
+
+def _drop_costly_agents(snapshot: Snapshot, count: int) -> int:
+    """Keep the agents that the limits of an exclusive job allow, and return how many may start."""
+    allowed: dict[Resources, int] = {}
+    for agent_id, room in list(snapshot.rooms.items()):
+        size = room.size_for(snapshot.job)
+        if size not in allowed:
+            snapshot.size = size
+            allowed[size] = assess_limits(snapshot, count).instances
+        if not allowed[size]:
+            del snapshot.rooms[agent_id]
+    snapshot.size = None
+    return min(filter(None, allowed.values()), default=0)
 
 
 def _find_destination(state: JobScheduler, job: JobInfo, number: int) -> AgentId | None:
@@ -288,8 +304,9 @@ def _promise(
             tuple(room.ports),
             room.gpu_slots,
             has_shared_mounts=has_shared_mounts(state, agent_id),
+            whole=room.whole,
         )
-        needed = _times(info.run.template.resources, len(started), assignment.ports)
+        needed = _times(room.size_for(info), len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.policy.role), needed, info.name)
         starts.append(assignment)
         if snapshot.environment is not None:
@@ -376,7 +393,7 @@ def _settle_promises(
     # or its resources would stay held forever.
     for assignment in command.starts:
         kept = started.get(assignment.agent_id, [])
-        _settle_promise(ledger, command, assignment, needed, kept)
+        _settle_promise(ledger, command, assignment, assignment.whole or needed, kept)
 
 
 def _settle_promise(

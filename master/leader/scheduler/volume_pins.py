@@ -13,6 +13,7 @@ from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.state import JobScheduler
+from trimast.master.leader.scheduler.whole_agents import ANY_AGENT
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.version_targets import next_version
 from trimast.master.registry.jobs.volumes import (
@@ -183,6 +184,8 @@ def keep_room_on(
             break  # It goes before the rest, or two services could block each other forever.
         if not _has_reserved(state, job, agent_id):
             kept.append(job.run.template.resources.amounts)
+            if job.policy.is_exclusive:
+                kept.append(ANY_AGENT)
             reservations.kept_on.setdefault(job.name, {})[agent_id] = None
     return kept
 

@@ -23,6 +23,7 @@ _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
     "is_on_every_agent": "every_agent",
+    "is_exclusive": "exclusive",
     "ntasks": "nodes",
     "is_shared": "shared",
     "input_from": "input_from",

@@ -37,6 +37,7 @@ from trimast.model.ports import number_of_ports
 from trimast.model.refusal import RefusalReason
 from trimast.model.releases import FeatureGate
 from trimast.model.resource_syntax import Quantities
+from trimast.model.resources import Resources
 from trimast.model.value import Value
 
 
@@ -48,6 +49,7 @@ class AgentAssignment(Value):
         ports: The ports of all these instances, with as many per instance as the job requests.
         gpu_slots: The slot of each instance, if the job requests a share of a GPU.
         has_shared_mounts: See `MachineReport`. It decides whether the attempts hold a lease.
+        whole: What the instance of an exclusive job takes there, instead of its request.
     """
 
     agent_id: AgentId
@@ -55,6 +57,7 @@ class AgentAssignment(Value):
     ports: tuple[int, ...] = ()
     gpu_slots: tuple[int, ...] = ()
     has_shared_mounts: bool = False
+    whole: Resources | None = None
 
 
 class StartInstances(JobCommand):
@@ -79,6 +82,8 @@ class StartInstances(JobCommand):
     def since(self) -> int:
         if any(start.has_shared_mounts for start in self.starts):
             return FeatureGate.LEASES_FOLLOW_MOUNTS
+        if any(start.whole for start in self.starts):
+            return FeatureGate.EXCLUSIVE_AGENTS
         return FeatureGate.KEEP_ATTEMPTS_UNTIL_SUCCESSOR if self.replaces else self.SINCE
 
     @property
@@ -130,6 +135,7 @@ class StartInstances(JobCommand):
                     role=self.role,
                     gpu_slot=gpu_slot,
                     has_shared_mounts=assignment.has_shared_mounts,
+                    whole=assignment.whole,
                 )
                 claim_volumes(state, planned.info, task)
                 started.append(task)
@@ -207,6 +213,7 @@ def start_attempt(
     gpu_slot: int = NO_SLOT,
     *,
     has_shared_mounts: bool = False,
+    whole: Resources | None = None,
 ) -> TaskRecord:
     job = job.at_version(next_version(state.jobs, job.info.name, number))
     if instance.version != job.version:  # Earlier failures say nothing about this one.
@@ -225,9 +232,10 @@ def start_attempt(
         is_prefetched=behind is not None,
     )
     state.jobs.set_instance(job.info.name, number, running)
+    sized = job.info if whole is None else job.info.with_resources(whole)
     task = TaskRecord(
         JOBS,
-        task_of(job.info, number, attempt, agent_id, ports),
+        task_of(sized, number, attempt, agent_id, ports),
         fence=commit.index,
         launched_at_ms=commit.at_ms,
         launch_skew_ms=commit.skew_ms,
@@ -296,6 +304,8 @@ def _places_with_room(
     count = min(len(assignment.numbers), _spare_slots(state, job, assignment.agent_id))
     if count <= 0:
         return
+    if assignment.whole is not None:
+        job = job.with_resources(assignment.whole)
     free = state.total_on(assignment.agent_id) - state.taken_on(assignment.agent_id)
     share = share_in(job.run.template.resources)
     if not (job.run.ports or share):
@@ -403,6 +413,7 @@ def can_prefetch(job: JobInfo) -> bool:
         job.policy.is_service
         or job.policy.is_gang
         or job.policy.is_at_most_once
+        or job.policy.is_exclusive
         or has_own
         or has_image
         or job.run.claims

@@ -72,6 +72,7 @@ def define_job(
         "volumes": _describe_volumes(info),
         "count": not info.policy.is_on_every_agent and info.count,
         "every_agent": info.policy.is_on_every_agent,
+        "exclusive": info.policy.is_exclusive,
         "calls": info.run.calls,
         "max_parallel": info.policy.max_parallel < info.count and info.policy.max_parallel,
         "max_per_agent": not info.policy.is_on_every_agent and info.policy.max_per_agent,

@@ -754,6 +754,7 @@ class Hello(_message.Message):
     HOLDS_LEASES_FIELD_NUMBER: _builtins.int
     CAN_BE_NODE_FIELD_NUMBER: _builtins.int
     HAS_SHARED_MOUNTS_FIELD_NUMBER: _builtins.int
+    EXCHANGES_FILES_FIELD_NUMBER: _builtins.int
     SHARES_ACCOUNT_FIELD_NUMBER: _builtins.int
     SERVED_USERS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
@@ -791,6 +792,8 @@ class Hello(_message.Message):
     """It can be one of the machines of a job with `nodes`."""
     has_shared_mounts: _builtins.bool
     """As in MachineReport."""
+    exchanges_files: _builtins.bool
+    """It exchanges the files of nodes itself. Agents without this cannot be their peers."""
     shares_account: _builtins.bool
     """It runs all tasks under its own account, and so serves only administrators and these users."""
     @_builtins.property
@@ -838,12 +841,13 @@ class Hello(_message.Message):
         holds_leases: _builtins.bool = ...,
         can_be_node: _builtins.bool = ...,
         has_shared_mounts: _builtins.bool = ...,
+        exchanges_files: _builtins.bool = ...,
         shares_account: _builtins.bool = ...,
         served_users: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "exchanges_files", b"exchanges_files", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -51,6 +51,8 @@ class NodeCluster:
         for master in self.masters[1:]:
             master.read(f"echo {for_masters} | trimast join -")
         for number, agent in enumerate(self.agents):
+            hosts = f"127.0.0.1 localhost\\n127.0.1.1 {agent.name}\\n"  # As Debian maps them.
+            agent.read(f"printf '{hosts}' >/run/hosts; mount --bind /run/hosts /etc/hosts")
             gpus = f"{2 * number},{2 * number + 1}"
             settings = shlex.quote(f'resources = "{resources}"\ngpus = "{gpus}"')
             agent.read(f"mkdir -p {AGENT}; echo {settings} >{AGENT}/settings.toml")

@@ -87,7 +87,7 @@ OF_TEAMS: Final = ("shared",)
 """These fields have no effect on a cluster without users."""
 NOT_DRAWN: Final = (
     *("replace", "notify", "notify_on"),
-    *("begin", "every_agent", "nodes", "ntasks", "uses"),
+    *("begin", "every_agent", "nodes", "ntasks", "uses", "exclusive"),
 )
 """The first three do not affect placement. The oracles do not model the others, which have their
 own tests."""

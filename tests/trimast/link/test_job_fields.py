@@ -79,7 +79,7 @@ FOR_THE_LEADER: Final = {
     *("name", "count", "max_parallel", "retries", "final_exit_codes", "max_failed", "lost_after"),
     *("at_most_once", "priority", "role", "constraints", "strategy", "max_per_agent", "after"),
     *("shared", "replace", "every_agent", "begin", "notify", "notify_on"),
-    *("nodes", "ntasks", "inherited_env"),
+    *("nodes", "ntasks", "exclusive", "inherited_env"),
     *("cron", "update", "scale", "outputs", "input_from", "results", "provenance", "checkpoint"),
 }
 KINDS_OF_JOBS: Final = {"gang", "service"}

@@ -68,11 +68,10 @@ def test_directives_become_fields_unless_the_command_line_overrides_them(
     ("directive", "reason"),
     [
         ("-N2 --no-requeue", "always starts again"),
-        ("--exclusive", "whole machine"),
+        ("--core-spec=1", "use --exclusive"),
         ("--memory=4G", "not a known option"),
         ("--cpus=2", "ambiguous"),
         ("--mem", "needs a value"),
-        ("--mem=0", "all memory"),
         ("--mem = 4G", "not an option"),
         ("--mem-per-gpu=1G", "no GPU"),
         ("--gres=gpu:0.5", "remove this option, and use: trimast submit --gpus 0.5"),

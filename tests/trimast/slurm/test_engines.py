@@ -26,7 +26,7 @@ def test_each_task_of_submitit_gets_its_share_of_a_node() -> None:
 @pytest.mark.parametrize(
     "slurm",
     [
-        {"exclusive": True},
+        {"nodelist": "a"},
         {"additional_parameters": {"unknown": 1}},
         {"srun_args": ["--cpu-bind", "none", "-n", "2"]},
         {"gres": "gpu:1", "ntasks_per_node": 2},
@@ -35,6 +35,12 @@ def test_each_task_of_submitit_gets_its_share_of_a_node() -> None:
 def test_a_refusal_names_the_parameter_of_submitit(slurm: dict[str, Any]) -> None:
     with pytest.raises(Untranslatable, match=f"^slurm_{next(iter(slurm))}"):
         translate_submitit({"slurm": slurm}, {})
+
+
+@pytest.mark.parametrize("is_exclusive", [False, True])
+def test_submitit_can_ask_for_whole_agents(is_exclusive: bool) -> None:
+    request = translate_submitit({"slurm": {"exclusive": is_exclusive}}, {})
+    assert request.fields.get("exclusive", False) is is_exclusive
 
 
 def test_arguments_of_dask_jobqueue_are_translated_or_refused() -> None:

@@ -469,6 +469,13 @@ JOB_OPTIONS: Final = (
         kind="flag",
     ),
     JobOption(
+        "--exclusive",
+        "exclusive",
+        "Give each instance all CPUs, memory and GPUs of its agent. Its requests are then the "
+        "minimum.",
+        kind="flag",
+    ),
+    JobOption(
         "--begin",
         "begin",
         "Earliest start, in ISO 8601 with a zone. Clients also take a local time such as 18:00 "

@@ -51,7 +51,7 @@ _USE_CONSTRAINT: Final = "choose agents with `--constraint ATTRIBUTE=VALUE`"
 _TABLE: Final = {
     Treatment.TRANSLATED: (
         _Row("c,cpus-per-task: cpus-per-gpu: mincpus:", "`cpus`, for all tasks together", "cpus"),
-        _Row("mem: mem-per-cpu: mem-per-gpu:", "`memory`; 0 is refused", "memory"),
+        _Row("mem: mem-per-cpu: mem-per-gpu:", "`memory`; 0 is like `--exclusive`", "memory"),
         _Row(
             "G,gpus: gpus-per-node: gpus-per-task:",
             "`gpus`; a type, as in `a100:2`, becomes the constraint `gpu_type=a100`",
@@ -62,6 +62,7 @@ _TABLE: Final = {
             "`gpu` is like `--gpus-per-node`, `shard` and `mps` are refused,"
             " and other names become `resources`",
         ),
+        _Row("exclusive::", "`exclusive`, also with `=user` and `=mcs`", "exclusive"),
         _Row("tmp:", "the resource `disk`"),
         _Row(
             "n,ntasks: ntasks-per-node: tasks-per-node: ntasks-per-gpu:",
@@ -101,6 +102,7 @@ _TABLE: Final = {
         _Row("o,output:", "the file for stdout; `slurm-%j.out` by default", "output", "--output"),
         _Row("e,error:", "the file for stderr", "error", "--error"),
         _Row("i,input:", "the file for stdin"),
+        _Row("gpu-bind:", "the default for `srun`"),
         _Row("open-mode:", "whether output files are truncated"),
         _Row("export:", "the variables to pass on; other jobs have `--env NAME[=VALUE]`"),
         _Row(
@@ -127,24 +129,24 @@ _TABLE: Final = {
         _Row("O,overcommit", "each task gets its own CPUs"),
         _Row(
             "hint: mem-bind: m,distribution: threads-per-core: ntasks-per-core: gres-flags:"
-            " cores-per-socket: sockets-per-node:",
+            " cores-per-socket: sockets-per-node: ntasks-per-socket:",
             "tasks are not bound to cores",
         ),
         _Row("contiguous spread-job switches: network:", "Trimast knows no network topology"),
         _Row("cpu-freq: gpu-freq: power: delay-boot:", "Trimast does not manage power"),
         _Row("acctg-freq: profile:", "`trimast job attempts` shows the usage"),
+        _Row("get-user-env::", "use `--export`, or begin with `#!/bin/bash -l`"),
         _Row("propagate::", "tasks have the resource limits of their agent"),
     ),
     Treatment.REFUSED: (
         _Row(
-            "exclusive:: S,core-spec: thread-spec: mcs-label:",
-            "request the CPUs and the memory of a whole machine instead",
+            "S,core-spec: thread-spec: mcs-label:",
+            "use `--exclusive` instead",
         ),
         _Row(
-            "B,extra-node-info: ntasks-per-socket: gpus-per-socket:",
+            "B,extra-node-info: gpus-per-socket:",
             "request tasks, CPUs and GPUs per node instead",
         ),
-        _Row("gpu-bind:", "use `--gpus-per-task`, which gives each task its own GPUs"),
         _Row("w,nodelist: F,nodefile: batch:", _USE_CONSTRAINT),
         _Row("x,exclude:", "avoid agents with `--constraint ATTRIBUTE!=VALUE`"),
         _Row("deadline:", "limit the job with `--time`"),
@@ -152,7 +154,7 @@ _TABLE: Final = {
         _Row("L,licenses:", "give agents a resource, and request it with `--gres NAME:N`"),
         _Row("bb: bbf:", "stage files with `--uri` and `--results`"),
         _Row("container:", "use `--image`"),
-        _Row("export-file: get-user-env::", "use `--export`, or begin with `#!/bin/bash -l`"),
+        _Row("export-file:", "use `--export`"),
         _Row("gid:", "a task has the groups of its user"),
         _Row("reboot", "Trimast does not reboot machines"),
         _Row("test-only h,help usage V,version", "`sbatch` would not submit the job either"),

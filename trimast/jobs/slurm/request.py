@@ -268,7 +268,12 @@ class Request:
         is_at_most_once = requeue is not None and requeue.option.name == "no-requeue"
         if is_at_most_once and (self.nodes > 1 or self.fields.get("gang")):
             raise self._refuse(["no-requeue"], "a gang that loses a machine always starts again")
+        memory = self.find("mem", "mem-per-cpu", "mem-per-gpu")
+        whole = self.find("exclusive") or (memory and _means_all_memory(memory.value) and memory)
+        if whole and self.fields.get("max_per_agent", 1) > 1:
+            raise self._refuse([whole.option.name], "each task of this job would take an agent")
         self._set(
+            exclusive=bool(whole),
             time_limit=self.parse("time", _parse_time),
             after=self._list_dependencies(),
             begin=self.parse("begin", _parse_begin),
@@ -369,9 +374,11 @@ def _parse_cpus(text: str) -> float:
 
 
 def _parse_memory(text: str) -> float:
-    if text.upper().rstrip("KMGTB") == "0":
-        raise ValueError("all memory of a node cannot be requested; give a size such as 64G")
-    return parse_size_mib(text)
+    return 0 if _means_all_memory(text) else parse_size_mib(text)
+
+
+def _means_all_memory(text: str) -> bool:
+    return text.upper().rstrip("KMGTB") == "0"
 
 
 def _parse_gres(text: str) -> dict[str, tuple[int, str]]:

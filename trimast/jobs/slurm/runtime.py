@@ -6,8 +6,8 @@ from itertools import groupby
 from pathlib import Path
 
 from trimast.jobs.request import JobRequest
-from trimast.jobs.slurm.options import OPTIONS, Treatment
 from trimast.jobs.slurm.request import Layout, Request
+from trimast.jobs.slurm.steps import LONG_OPTIONS, SHORT_OPTIONS
 from trimast.model.jobs.choices import BATCH_ENTRY, COUNT_MAX, SLURM_IDS
 from trimast.model.jobs.gangs import distribute_tasks
 from trimast.model.jobs.threads import OPENMP_VARIABLE
@@ -26,10 +26,11 @@ def add_slurm_commands(job: JobRequest) -> JobRequest:
         for name, value in given.items()
         if isinstance(value, int | float) and 0 < value <= COUNT_MAX
     }
+    exclusive = {"exclusive": bool(job.verbatim.get("exclusive"))}
     variables = {
         "TRIMAST_SLURM_RUNTIME": job.escape(load_runtime()),
         "SLURM_SUBMIT_DIR": ".",
-        **describe_resources(Request([], sizes, Layout.NODES)),
+        **describe_resources(Request([], sizes | exclusive, Layout.NODES)),
         SLURM_IDS: "",
     }
     command = ["/bin/sh", "-c", job.command] if isinstance(job.command, str) else job.words
@@ -54,6 +55,8 @@ def describe_resources(request: Request) -> dict[str, str]:
         # The agent then omits the variables that would override a value that the script sets.
         OPENMP_VARIABLE: cpus_per_task,
     }
+    if fields.get("exclusive"):
+        amounts["TRIMAST_SLURM_EXCLUSIVE"] = 1
     # Lightning starts no processes of its own if it finds SLURM_NTASKS.
     if request.has_task_count:
         amounts |= dict.fromkeys(("SLURM_NTASKS", "SLURM_NPROCS"), request.tasks)
@@ -77,10 +80,6 @@ def _format_counts(counts: Iterable[int]) -> str:
 
 
 def load_runtime() -> str:
-    harmless = (
-        option.name + option.argument
-        for option in OPTIONS.values()
-        if option.treatment in (Treatment.HARMLESS, Treatment.IMPLIED)
-    )
+    options = f"_short_options={SHORT_OPTIONS}\n_long_options={','.join(LONG_OPTIONS)}"
     paths = map(Path(__file__).with_name, ("srun.sh", "runtime.sh"))
-    return f"_harmless_options={','.join(harmless)}\n{load_shell_code(MPI_GUARDS, *paths)}"
+    return f"{options}\n{load_shell_code(MPI_GUARDS, *paths)}"

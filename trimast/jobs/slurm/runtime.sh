@@ -2,7 +2,7 @@
 # Runs a job that has `nodes` or was written for Slurm, and stands in for Slurm's commands within that job.
 #
 # batch.py puts this program into the job's environment, so agents need nothing but bash, coreutils and util-linux. It
-# also defines `_harmless_options`. The name under which the program is called selects its function; see the end.
+# also defines the options of srun. The name under which the program is called selects its function; see the end.
 #
 # The names of functions and private variables begin with an underscore. Otherwise they could replace those that the
 # script has exported for its tasks.
@@ -135,6 +135,17 @@ _redirect_streams() {
 
 # The job
 
+# Replaces the requests of an exclusive job with the size of its first node.
+_export_whole_agent() {
+    local _gpus _cpus=${TRIMAST_CPUS%.*} _nodes=${#_hosts[@]}
+    IFS=, read -ra _gpus <<<"$TRIMAST_GPUS"
+    ((_cpus >= SLURM_CPUS_ON_NODE)) || _cpus=$SLURM_CPUS_ON_NODE
+    export SLURM_CPUS_ON_NODE=$_cpus SLURM_JOB_CPUS_PER_NODE=$_cpus SLURM_MEM_PER_NODE=$TRIMAST_MEMORY_MIB
+    ((_nodes == 1)) || SLURM_JOB_CPUS_PER_NODE+="(x$_nodes)"
+    ((${#_gpus[@]})) || return 0
+    export SLURM_GPUS_ON_NODE=${#_gpus[@]} SLURM_GPUS=${SLURM_GPUS:-$((${#_gpus[@]} * _nodes))}
+}
+
 _export_job_variables() {
     local _checksum _first_id _id _node=${HOSTNAME%%.*}
     read -r _first_id _id <<<"$TRIMAST_SLURM_IDS"
@@ -162,6 +173,7 @@ _export_job_variables() {
     [[ $SLURM_SUBMIT_DIR != . ]] || SLURM_SUBMIT_DIR=$PWD
     export SLURM_SUBMIT_DIR=${SLURM_SUBMIT_DIR:-$MESOS_SANDBOX} SLURM_TMPDIR=$_state/tmp
     ((TRIMAST_ATTEMPT == 0)) || export SLURM_RESTART_COUNT=$TRIMAST_ATTEMPT
+    [[ -z $TRIMAST_SLURM_EXCLUSIVE ]] || _export_whole_agent
     [[ -z $SLURM_GPUS ]] || export SLURM_JOB_GPUS=$TRIMAST_GPUS
     # Open MPI would bind the ranks of all jobs on a machine to its first cores.
     export OMPI_MCA_hwloc_base_binding_policy=${OMPI_MCA_hwloc_base_binding_policy:-none}

@@ -11,12 +11,17 @@ _export_step_variables() {
     ((${#_entries[@]} == 1)) || export -- "${_entries[@]:1}" || _refuse "--export=$1 is not valid"
 }
 
+# Sets `_limit_s` from MINUTES[:SECONDS], HOURS:MINUTES:SECONDS or DAYS-HOURS[:MINUTES[:SECONDS]].
+_parse_step_time() {
+    local _parts _days=0
+    [[ $1 =~ ^([0-9]+-)?[0-9]+(:[0-9]+){0,2}$ ]] || _refuse "--time=$1 is not a time such as 30 or 2:00:00"
+    IFS=: read -ra _parts <<<"${1#*-}"
+    if [[ $1 == *-* ]]; then _days=${1%-*}; elif ((${#_parts[@]} < 3)); then _parts=(0 "${_parts[@]}"); fi
+    _limit_s=$(((10#$_days * 24 + 10#$_parts) * 3600 + 10#${_parts[1]:-0} * 60 + 10#${_parts[2]:-0}))
+}
+
 _parse_step_options() {
-    local _short=+A:c:D:e:G:i:J:K::lm:N:n:Oo:p:Qq:r:suvw:x: _long=$_harmless_options _words _option _value
-    _long+=,chdir:,cpus-per-task:,error:,export:,gpus:,gpus-per-node:,gpus-per-task:,gres:,input:,job-name:
-    _long+=,kill-on-bad-exit::,label,mpi:,nodelist:,nodes:,ntasks:,ntasks-per-node:,open-mode:,output:,overlap,time:
-    _long+=,cpu-bind:,cpu_bind:,exact,exclusive,mem:,mem-per-cpu:,mem-per-gpu:,unbuffered,wait:,jobid:
-    _long+=,exclude:,relative:,tasks-per-node:
+    local _short=+$_short_options _long=$_long_options _words _option _value
     _words=$(getopt -n option -o $_short -l "$_long" -- "$@" 2>&1) ||
         _refuse "${_words%%$'\n'*}; see docs/reference/slurm.md for the supported options"
     eval "set -- $_words"
@@ -52,7 +57,10 @@ _parse_step_options() {
         --mpi) _mpi=$_value ;;
         --jobid) [[ $_value == "$SLURM_JOB_ID" ]] || _refuse "$_value is not the id of this job" ;;
         --export) _export_step_variables "$_value" ;;
-        --time | --wait) _refuse "$_option is not supported; use timeout, or --kill-on-bad-exit" ;;
+        --gpu-bind) _gpu_binding=$_value ;;
+        --ntasks-per-gpu) _tasks_per_gpu=$_value ;;
+        -t | --time) _parse_step_time "$_value" ;;
+        -W | --wait) _wait_s=${_value#0} ;;
         esac
     done
     _command=("${@:2}")
@@ -94,6 +102,12 @@ _size_step() {
     done
     [[ $_cpus_per_task$_gpus$_total_gpus$_gpus_per_task$_relative =~ ^[0-9]*$ ]] ||
         _refuse "the numbers of tasks, CPUs and GPUs must be whole numbers"
+    [[ $_wait_s$_tasks_per_gpu =~ ^[0-9]*$ ]] || _refuse "--wait and --ntasks-per-gpu need whole numbers"
+    [[ -z $_tasks_per_gpu || $_tasks$_tasks_per_node ]] || _tasks_per_node=$((_tasks_per_gpu * ${_gpus:-SLURM_GPUS_ON_NODE}))
+    _gpu_binding=${_gpu_binding:-${_tasks_per_gpu:+single:$_tasks_per_gpu}}
+    _gpu_binding=${_gpu_binding#verbose} _gpu_binding=${_gpu_binding#,}
+    [[ $_gpu_binding =~ ^(none|closest|(single|per_task):[1-9][0-9]*|map_gpu:[0-9]+(,[0-9]+)*)?$ ]] ||
+        _refuse "--gpu-bind=$_gpu_binding is not supported; use --gpus-per-task"
     [[ $_command ]] || _refuse "the command is missing"
     [[ " ${_command[*]} " != *" : -"* ]] || _refuse "heterogeneous steps are not supported"
     [[ -z $TRIMAST_PEERS || $TRIMAST_NODE_HOSTS ]] ||
@@ -120,7 +134,7 @@ _size_step() {
     _cpus=$((_overlaps ? 0 : _busiest * _cpus_per_task))
     [[ -z $_total_gpus ]] || _gpus=$(((_total_gpus + _node_count - 1) / _node_count))
     [[ -z $_gpus_per_task ]] || _gpus=$((_busiest * _gpus_per_task))
-    ((_cpus <= SLURM_CPUS_ON_NODE)) || _refuse "the step needs $_cpus CPUs, but the job has $SLURM_CPUS_ON_NODE per node"
+    ((_cpus <= SLURM_CPUS_ON_NODE)) || _refuse "the step needs $_cpus CPUs, but the job has $SLURM_CPUS_ON_NODE per node; request more, or --exclusive"
     ((_gpus <= SLURM_GPUS_ON_NODE)) || _refuse "the step needs $_gpus GPUs, but the job has ${SLURM_GPUS_ON_NODE:-0} per node"
 }
 
@@ -175,6 +189,33 @@ _select_gpus() {
     done
 }
 
+# Limits the visible GPUs of a task as --gpu-bind says, or else to those that the task or its step has asked for.
+_bind_gpus() {
+    local _number=${_gpu_binding#*:} _all=("${_slots[@]}") _tasks_here=$((_last_local_rank - _first_rank + 1)) _map
+    [[ $_gpus ]] || _all=($(seq 0 $((SLURM_GPUS_ON_NODE - 1))))
+    [[ $_all ]] || _gpu_binding=
+    case $_gpu_binding in
+    none) _select_gpus "${_all[@]}" ;;
+    single:*) _select_gpus "${_all[SLURM_LOCALID / _number % ${#_all[@]}]}" ;;
+    per_task:*) _select_gpus "${_all[@]:SLURM_LOCALID*_number%${#_all[@]}:_number}" ;;
+    map_gpu:*)
+        IFS=, read -ra _map <<<"$_number"
+        _select_gpus "${_map[SLURM_LOCALID % ${#_map[@]}]}"
+        ;;
+    closest)
+        _number=$((${#_all[@]} > _tasks_here ? ${#_all[@]} / _tasks_here : 1))
+        _select_gpus "${_all[@]:SLURM_LOCALID*${#_all[@]}/_tasks_here:_number}"
+        ;;
+    *)
+        if [[ $_gpus_per_task ]]; then
+            _select_gpus "${_slots[@]:SLURM_LOCALID*_gpus_per_task:_gpus_per_task}"
+        elif [[ $_gpus ]]; then
+            _select_gpus "${_slots[@]}"
+        fi
+        ;;
+    esac
+}
+
 _add_labels() {
     trap '' "${_stop_signals[@]}"
     exec sed -u "s/^/$(printf "%${#_last_rank}d" "$SLURM_PROCID"): /"
@@ -218,17 +259,50 @@ _enter_node() {
     [[ $TRIMAST_NODE_HOSTS ]] || return 0
     export SLURMD_NODENAME=${_hosts[_own_node]}
     [[ -z $SLURM_GPUS ]] || export SLURM_JOB_GPUS=$TRIMAST_GPUS
+    [[ $_rendezvous ]] || return 0
     export PET_NNODES=${#_nodes[@]} PET_NODE_RANK=$1 PET_MASTER_ADDR=${_hosts[_nodes[0]]} PET_MASTER_PORT=$MASTER_PORT
+    # The rendezvous c10d would go by the name of the machine, which may stand for loopback.
+    [[ $_rendezvous == "$SLURMD_NODENAME" ]] && _position=1 || _position=0
+    export PET_LOCAL_ADDR=${PET_LOCAL_ADDR:-$SLURMD_NODENAME} PET_RDZV_CONF=is_host=$_position${PET_RDZV_CONF:+,$PET_RDZV_CONF}
+}
+
+# Sets `_rendezvous` to the node at which the instances of torchrun meet, unless each of them is to run alone.
+_find_rendezvous() {
+    local _word _text=${_command[*]} _endpoint
+    for _word in "${_command[@]}"; do
+        [[ $_word != *.sh || ! -f $_word ]] || _text+=" $(grep -v '^\s*#' -- "$_word")"
+    done
+    [[ ! $_text =~ --rdzv[-_]endpoint[=\ ]+([^:\ ]+) ]] || _endpoint=$(_resolve_hosts "${BASH_REMATCH[1]}")
+    [[ ! $_text =~ --standalone|--nnodes[=\ ]+1([^:0-9]|$) && $_endpoint != localhost ]] || return 0
+    _rendezvous=${_hosts[_nodes[0]]}
+    [[ " ${_hosts[*]} " != *" $_endpoint "* ]] || _rendezvous=$_endpoint
+}
+
+_note_exit() {
+    : >"$_state/exited.$1"
+}
+
+# Ends the tasks of a step at its --time, or --wait seconds after the exit of the first one.
+_limit_step() {
+    local _exit_s _reason
+    SECONDS=0
+    until [[ $_reason ]]; do
+        sleep 0.5 &>/dev/null
+        [[ -e $_state/step.$$ ]] || return
+        [[ $_exit_s || ! -e $_state/exited.$_step ]] || _exit_s=$SECONDS
+        if ((_limit_s && SECONDS > _limit_s)); then _reason="its time limit is over"; fi
+        if [[ $_exit_s ]] && ((SECONDS > _exit_s + _wait_s)); then _reason="a task has exited $_wait_s s ago"; fi
+    done
+    echo "trimast: srun: stopping the step, because $_reason" >&2
+    _broadcast_signal TERM "task.$_step."
+    sleep "${TRIMAST_SLURM_GRACE_S:-30}" &>/dev/null
+    _broadcast_signal KILL "task.$_step."
 }
 
 _run_task() {
     local _name=task.$_step.$1 _code
     export SLURM_PROCID=$1 SLURM_LOCALID=$(($1 - _first_rank))
-    if [[ $_gpus_per_task ]]; then
-        _select_gpus "${_slots[@]:SLURM_LOCALID*_gpus_per_task:_gpus_per_task}"
-    elif [[ $_gpus ]]; then
-        _select_gpus "${_slots[@]}"
-    fi
+    _bind_gpus
     _redirect_streams
     # As in Slurm, a program in the current directory needs no ./
     if [[ -z $(type -P -- "$_command") && -x $_command ]]; then _command[0]=./$_command; fi
@@ -248,11 +322,14 @@ _run_task() {
     if ((_code)) && [[ $TRIMAST_NODE_HOSTS && ! -e $TRIMAST_NODE_STATE/stopping ]]; then
         echo "trimast: srun: task $1 on node $_own_node ($HOSTNAME) has exited with code $_code" >&2
     fi
+    if [[ $_wait_s ]] && mkdir "$_state/reported.$_step" 2>/dev/null; then
+        if ((${_step%-*} == _own_node)); then _note_exit "$_step"; else _run_on "${_step%-*}" srun _note_exit "$_step" </dev/null; fi
+    fi
     if ((_code && _kills_on_failure)); then _broadcast_signal KILL "task.$_step."; fi
     return $_code
 }
 
-# See agent/runtime/node_files.sh.
+# See agent/runtime/node_files.py.
 _exchange_files() {
     [[ -z $TRIMAST_NODE_HOSTS ]] || "$TRIMAST_NODE_STATE/trimast-exchange" "$@"
 }
@@ -300,7 +377,7 @@ _run_mpi_task() {
 # Prints the commands with which another process gets what `_run_step` has decided.
 _describe_step() {
     declare -p _step _command _nodes _counts _gpu_slots _gpus _gpus_per_task _last_rank _has_labels _kills_on_failure \
-        _input _output _error _open_mode "$@"
+        _input _output _error _open_mode _gpu_binding _wait_s _rendezvous "$@"
 }
 
 _continue_step() {
@@ -337,8 +414,12 @@ _find_mpiexec() {
     done
     [[ $_is_mpi ]] || return
     for _candidate in "${_candidates[@]}" mpiexec mpiexec.hydra mpiexec.openmpi; do
-        [[ $("$_candidate" --version) =~ HYDRA|Open && ${_wanted:-$BASH_REMATCH} == "$BASH_REMATCH" ]] || continue
-        _mpiexec=$_candidate _mpi_kind=$BASH_REMATCH
+        [[ $("$_candidate" --version) =~ HYDRA|Intel|Open ]] || continue
+        _mpi_kind=${BASH_REMATCH/Intel/HYDRA}
+        [[ ${_wanted:-$_mpi_kind} == "$_mpi_kind" ]] || continue
+        _mpiexec=$_candidate
+        # Only this script of Intel MPI sets the path of its libraries.
+        [[ $BASH_REMATCH != Intel ]] || _mpiexec=${_candidate%mpiexec*}mpirun
         return 0
     done
     return 1
@@ -353,7 +434,7 @@ _run_mpi_tasks() {
         _slots+=("$_host:${_counts[_position]}")
     done
     if [[ $_mpi_kind == HYDRA ]]; then
-        unset HYDRA_HOST_FILE
+        unset HYDRA_HOST_FILE I_MPI_HYDRA_HOST_FILE
         _options=(-hosts "$(_join "${_slots[@]}")")
     else
         export OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1 OMPI_MCA_ras=^slurm PRTE_MCA_ras=^slurm
@@ -426,6 +507,7 @@ _run_step() {
     local _node_range _included _excluded _relative _candidates=() _node_count _nodes _counts=() _gpu_slots _last_rank
     local _has_labels=${SLURM_LABELIO:+1} _kills_on_failure=$SLURM_KILL_BAD_EXIT _mpi=$SLURM_MPI_TYPE _mpiexec _mpi_kind
     local _input= _output= _error= _open_mode=$TRIMAST_SLURM_OPEN_MODE _step=$_own_node-$$ _id _signal _code _witness
+    local _gpu_binding=$SLURM_GPU_BIND _tasks_per_gpu _limit_s _wait_s=${SLURM_WAIT#0} _rendezvous= _timer
     # A step within a step would wait for its parent forever.
     local _overlaps=${SLURM_STEP_ID:+1}
     [[ -z $SLURM_OVERLAP$SLURM_OVERCOMMIT ]] || _overlaps=1
@@ -444,8 +526,14 @@ _run_step() {
         echo >&9
     } 9>>"$_state/steps"
     _export_step_size "$_id"
+    [[ -z $TRIMAST_NODE_HOSTS ]] || _find_rendezvous
     _prepare_step_streams
 
+    if ((_limit_s)) || [[ $_wait_s ]]; then
+        (trap '' "${_stop_signals[@]}" && _limit_step) </dev/null >/dev/null &
+        _timer=$!
+        disown
+    fi
     (ulimit -c 0 && trap - "${_stop_signals[@]}" && exec tail -f --pid=$$ /dev/null) &>/dev/null &
     _witness=$!
     disown
@@ -457,7 +545,7 @@ _run_step() {
         _on_step_nodes _run_tasks
     fi
     _code=$?
-    kill -KILL "$_witness" 2>/dev/null
+    kill -KILL "$_witness" $_timer 2>/dev/null
     exit $_code
 }
 
@@ -467,7 +555,12 @@ _run_step() {
 _receive_file() {
     local _temporary=$1.sbcast.$_own_node
     mkdir -p -- "$(dirname -- "$1")" && cat >"$_temporary" && [[ $(stat -c %s -- "$_temporary") == "$3" ]] &&
-        chmod "$2" -- "$_temporary" && mv -fT -- "$_temporary" "$1"
+        chmod "$2" -- "$_temporary" || return
+    if cmp -s -- "$_temporary" "$1" 2>/dev/null && [[ $(stat -c %a -- "$1") == "$2" ]]; then
+        rm -- "$_temporary"
+    else
+        mv -fT -- "$_temporary" "$1"
+    fi
 }
 
 _send_file() {
@@ -485,7 +578,8 @@ _broadcast_file() {
     _target=$3
     [[ ! -d $3 && $3 != */ ]] || _target=$3/${2##*/}
     [[ $2 -ef $_target ]] || _receive_file "$_target" $(stat -Lc '%a %s' -- "$2") <"$2" || _refuse "cannot copy the file"
-    _run_on_others _send_file "$2" "$_target" || _refuse "cannot copy the file to all nodes"
     # A copy in the sandbox would otherwise count as a change of each node.
+    _exchange_files send "${!_hosts[@]}" || return
+    _run_on_others _send_file "$2" "$_target" || _refuse "cannot copy the file to all nodes"
     _exchange_files fetch "${!_hosts[@]}"
 }

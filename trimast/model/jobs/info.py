@@ -231,6 +231,7 @@ class JobPolicy(Value):
         begin_ms: The wall clock time before which the job does not start, or 0.
         notify, notify_on: The recipients of messages about the job, and the events that cause one.
         ntasks: For a gang whose instances are `nodes`, the processes that `mpiexec` starts; else 0.
+        is_exclusive: Whether each instance takes a whole agent; see `scheduler/whole_agents.py`.
     """
 
     is_service: bool
@@ -263,6 +264,7 @@ class JobPolicy(Value):
     notify: Annotated[tuple[str, ...], Since(FeatureGate.NOTIFICATIONS)] = ()
     notify_on: Annotated[tuple[Event, ...], Since(FeatureGate.NOTIFICATIONS)] = ()
     ntasks: Annotated[int, Since(FeatureGate.NODES)] = 0
+    is_exclusive: Annotated[bool, Since(FeatureGate.EXCLUSIVE_AGENTS)] = False
 
     @property
     def has_nodes(self) -> bool:
@@ -357,6 +359,15 @@ class JobInfo(Value):
     def with_run(self, **changes: Any) -> JobInfo:
         """Return a copy in which these fields of `run` are changed."""
         return replace(self, run=replace(self.run, **changes))
+
+    def with_resources(self, resources: Resources) -> JobInfo:
+        """Return a copy whose instances take more resources. No limit stays below its request."""
+        template = self.run.template
+        limits = tuple(
+            (name, milli and max(milli, resources.scalar_milli(name)))
+            for name, milli in template.limits
+        )
+        return self.with_run(template=replace(template, resources=resources, limits=limits))
 
     def with_policy(self, **changes: Any) -> JobInfo:
         """Return a copy in which these fields of `policy` are changed."""
@@ -482,7 +493,7 @@ def run_info(
     ports = tuple(mapped.values())
     command = _command_of(job, number, attempt, task.command, ports)
     if peers:
-        defaults = _describe_world(job, number, attempt, peers[0])
+        defaults = _describe_world(job, number, attempt, task, peers)
         gang_variables = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
         variables = (*defaults, *command.environment, *gang_variables, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
@@ -500,19 +511,24 @@ def run_info(
 
 
 def _describe_world(
-    job: JobInfo, number: int, attempt: int, first_peer: str
+    job: JobInfo, number: int, attempt: int, task: TaskInfo, peers: tuple[str, ...]
 ) -> list[tuple[str, str]]:
     """Return the variables for the distributed programs of a gang, except those that it sets."""
     if job.count == 1 or job.run.traits.assigns_own_ranks:
         return []
     job_variables = dict(job.run.template.command.environment)
-    variables = describe_rendezvous(job.name, attempt, first_peer)
+    variables = describe_rendezvous(job.name, attempt, peers[0])
+    gpus_milli = task.resources.scalar_milli("gpus")
+    if not gpus_milli:
+        variables["ACCELERATE_USE_CPU"] = "true"  # Otherwise Accelerate ignores the ranks.
     if not job.policy.has_nodes:
         rendezvous = {name: job_variables.get(name, value) for name, value in variables.items()}
-        variables |= describe_rank(rendezvous, number, job.count)
-        if job.run.template.resources.scalar_milli("gpus") <= 1000:
+        variables |= describe_rank(rendezvous, number, peers)
+        if gpus_milli <= 1000:
             # With this variable, Lightning would start no process for its further GPUs.
             variables["LOCAL_RANK"] = "0"
+            # It then looks no further for a launcher. Its test for MPI would abort the program.
+            variables["TORCHELASTIC_RUN_ID"] = f"{job.name}.{attempt}"
     return [(name, value) for name, value in variables.items() if name not in job_variables]
 
 

@@ -108,6 +108,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     if spec.every_agent:
         _check_every_agent(spec, volumes.claims)
         spec = replace(spec, max_per_agent=1, update=replace(spec.update, surge=Surge.NEVER))
+    if spec.exclusive:
+        spec = _apply_exclusive(spec)
     container = build_container(spec, volumes.paths)
     ports = len(_list_host_ports(container)) + spec.ports
     health: HealthCheck | None = None
@@ -194,6 +196,16 @@ def _check_inherited(spec: JobSpec) -> None:
         raise ValueError(f"inherited_env: {error}")
 
 
+def _apply_exclusive(spec: JobSpec) -> JobSpec:
+    if spec.every_agent:
+        raise ValueError("exclusive: cannot be combined with `every_agent`; leave one out")
+    if spec.gpus and spec.gpus % 1:
+        raise ValueError("exclusive: an instance gets whole GPUs; request `gpus` 1")
+    if (spec.max_per_agent or 1) > 1:
+        raise ValueError("exclusive: an agent runs one instance; leave out `max_per_agent`")
+    return replace(spec, max_per_agent=1)
+
+
 def _check_every_agent(spec: JobSpec, claims: tuple[VolumeClaim, ...]) -> None:
     if not spec.service:
         raise ValueError("every_agent: needs `service`")
@@ -268,6 +280,7 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         scale=scale,
         takes_name=spec.replace,
         is_on_every_agent=spec.every_agent,
+        is_exclusive=spec.exclusive,
         begin_ms=0 if spec.begin is None else parse_moment(spec.begin),
         notify=tuple(dict.fromkeys(spec.notify)),
         notify_on=_build_events(spec),

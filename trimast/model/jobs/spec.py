@@ -455,6 +455,13 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     every_agent: Annotated[
         bool, doc("Run one instance of a service on every agent that meets its requirements.")
     ] = False
+    exclusive: Annotated[
+        bool,
+        doc(
+            "Give each instance all CPUs, memory and GPUs of its agent. Its requests are then the"
+            " minimum."
+        ),
+    ] = False
     begin: Annotated[
         Moment | None,
         doc(

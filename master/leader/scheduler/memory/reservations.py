@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Exit, Outlooks
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
+from trimast.master.leader.scheduler.whole_agents import ANY_AGENT
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import drop_key
 from trimast.master.registry.jobs.records import JobRecord
@@ -55,6 +56,7 @@ class Reservation(Struct):
         leaving: The tasks whose resources that job will get. See `Reservations.set_leaving`.
         searched_ms: The time of the last search for a better place.
         outlooks: The last forecast for each agent, reserved or not.
+        whole: For an exclusive job, what an instance counts against the quota; otherwise None.
     """
 
     purpose: Purpose
@@ -74,22 +76,25 @@ class Reservation(Struct):
     leaving: dict[AgentId, Leaving] = field(default_factory=dict)
     searched_ms: int = 0
     outlooks: Outlooks = field(default_factory=dict)
+    whole: Resources | None = None
 
     @classmethod
     def of(
         cls, job: JobRecord, purpose: Purpose, agents: Counter[AgentId], now_ms: int
     ) -> Reservation:
         """Return a reservation for instances of `job.version` on these agents."""
+        amounts = job.info.run.template.resources.amounts
         return cls(
             purpose=purpose,
             role=job.info.policy.role,
-            per_instance=job.info.run.template.resources.amounts,
+            per_instance=amounts,
             instances=agents.total(),
             agents=agents,
             made_ms=now_ms,
             priority=job.info.policy.priority,
             version=job.version,
             has_volumes=bool(job.info.run.claims),
+            whole=amounts if job.info.policy.is_exclusive else None,
         )
 
     def yields_to(self, job: JobInfo) -> bool:
@@ -117,12 +122,17 @@ class Reservation(Struct):
         stay_ms = longest_stay_ms(job)
         return stay_ms is not None and now_ms + stay_ms <= start_ms
 
+    def count_needed(self, agent_id: AgentId) -> Resources:
+        """Return what the job needs of an agent, without shares of a GPU."""
+        needed = without_share(self.per_instance).times(self.agents[agent_id])
+        return needed if self.whole is None else needed + ANY_AGENT
+
     def count_missing(self, agent_id: AgentId) -> Resources:
         """Return what the job needs of an agent's free resources, beside those of leaving tasks.
 
         Shares of a GPU are left out, because their sum says nothing about devices.
         """
-        needed = without_share(self.per_instance).times(self.agents[agent_id])
+        needed = self.count_needed(agent_id)
         leaving = self.leaving.get(agent_id)
         return needed if leaving is None else needed - needed.common(leaving.total)
 
@@ -278,7 +288,7 @@ class Reservations(Struct):
         for reservation in self._binding(self.by_agent.get(agent_id, ()), against):
             count = reservation.agents[agent_id]
             if against is None or not may_backfill:
-                reserved.append(without_share(reservation.per_instance).times(count))
+                reserved.append(reservation.count_needed(agent_id))
             elif reservation.lends_to(against, agent_id, self.now_ms):
                 continue
             else:
@@ -290,7 +300,8 @@ class Reservations(Struct):
     def quota_against(self, against: JobInfo | None = None) -> Iterator[tuple[str, Resources]]:
         """Yield the roles and amounts that count against quotas for this job, or any framework."""
         for reservation in self._binding(self.by_job, against):
-            yield reservation.role, reservation.per_instance.times(reservation.instances)
+            size = reservation.whole or reservation.per_instance
+            yield reservation.role, size.times(reservation.instances)
 
     def _binding(self, names: Collection[JobName], job: JobInfo | None) -> Iterator[Reservation]:
         """Yield the reservations that a job must respect.
