@@ -161,8 +161,8 @@ LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishe
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
 # What tests use where it is there: faults of the disk, wrong clocks, containers, Prometheus, and a browser. On Debian, as root.
-TEST_TOOLS := cc strace podman runc busybox prometheus mmdebstrap iptables nft catatonit chromium chromium-headless-shell rpm haproxy nginx tinyproxy dig ip jq curl mkfs.ext4 mkfs.xfs systemd-analyze /usr/lib/cni/portmap
-TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmdebstrap iptables nftables catatonit netavark aardvark-dns chromium chromium-headless-shell rpm haproxy nginx tinyproxy-bin bind9-dnsutils iproute2 jq curl e2fsprogs xfsprogs systemd containernetworking-plugins
+TEST_TOOLS := cc strace podman runc busybox prometheus mmdebstrap iptables nft catatonit chromium chromium-headless-shell rpm haproxy nginx tinyproxy pasta dig ip jq curl mkfs.ext4 mkfs.xfs systemd-analyze /usr/lib/cni/portmap
+TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmdebstrap iptables nftables catatonit netavark aardvark-dns chromium chromium-headless-shell rpm haproxy nginx tinyproxy-bin passt bind9-dnsutils iproute2 jq curl e2fsprogs xfsprogs systemd containernetworking-plugins
 # Installs the Debian packages $(2) if one of the programs $(1) is missing.
 install_tools = for tool in $(1); do command -v $$tool >/dev/null || missing=1; done; \
 	if [ -n "$$missing" ] && [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \

@@ -99,8 +99,9 @@ def build_base_image() -> None:
         # The user of the image could not store bytecode, and would compile at every start.
         _compile_library(python, _BASE_PYTHON)
         archive = Path(name, "base.tar")
+        packages = "ca-certificates,netbase,passt"
         _run(
-            *("mmdebstrap", "--quiet", "--variant=minbase", "--include=ca-certificates,netbase"),
+            *("mmdebstrap", "--quiet", "--variant=minbase", f"--include={packages}"),
             f"--customize-hook=copy-in {python} {_BASE_PYTHON.parent}",
             f'--customize-hook=ln -s {_BASE_PYTHON}/bin/python3 "$1/usr/local/bin"',
             *("bookworm", archive),

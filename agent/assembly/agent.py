@@ -29,6 +29,7 @@ from trimast.agent.migrations import delete_obsolete_files
 from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.runtime.gpu_drivers import prepare_gpus
 from trimast.agent.runtime.gpu_monitor import GpuWatch
+from trimast.agent.runtime.isolation import can_unshare
 from trimast.agent.runtime.launcher_link import LauncherUnusable, check_running_launcher
 from trimast.agent.runtime.lease_renewal import keep_renewing
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -279,12 +280,14 @@ class RunningAgent:
         await self._execution.containerizer.open()
         self._state.info = replace(self._state.info, http_port=self._servers.main.port)
         await asyncio.to_thread(delete_obsolete_files, self._work_dir.path)
+        self._state.address = machine.address(self._config.http_host, self._config.hostname)
+        loopbacks = self._execution.containerizer.loopbacks
+        await asyncio.to_thread(loopbacks.open, self._state.address, can_unshare=can_unshare())
         held = list(sandboxes_in_use(self._state))
         self._state.endpoint = join_host_port(
             local_host(self._servers.for_executors.host), self._servers.for_executors.port
         )
         self._execution.containerizer.local_address = self._state.endpoint
-        self._state.address = machine.address(self._config.http_host, self._config.hostname)
         self._execution.containerizer.routes.address = self._state.address
         for effect in self._first_effects:
             self._performer.perform(effect)
@@ -401,6 +404,7 @@ class RunningAgent:
             disk=self._execution.disk.report,
             setup_problems=tuple(filter(None, problems)),
             has_shared_mounts=has_shared_mounts(),
+            no_loopback_reason=containerizer.loopbacks.problem,
         )
 
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:

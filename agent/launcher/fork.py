@@ -13,12 +13,14 @@ import os
 import resource
 import signal
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Final, NoReturn
 
 from trimast.agent.launcher.bridge import join_bridge
 from trimast.agent.launcher.launch import ExplainedError, Launch, StartFailure, launch_of_child
 from trimast.agent.launcher.messages import Restrictions, StartTask, User
 from trimast.agent.launcher.namespaces import Mounts, enter_new_namespaces
+from trimast.agent.launcher.own_networks import OwnNetwork
 from trimast.agent.launcher.relay import run_behind_relay
 from trimast.agent.launcher.restrictions import (
     drop_privileges,
@@ -48,6 +50,7 @@ class Forker:
         boot_id: The kernel's boot id.
         enter: Moves the calling process into the named cgroup, or raises OSError.
         choose_mounts: Returns the mounts that a task gets.
+        find_network: Returns the network that a task joins, or None.
 
     Attributes:
         limits: The soft and hard limit of open files for tasks.
@@ -58,7 +61,9 @@ class Forker:
         boot_id: str,
         enter: Callable[[str], None],
         choose_mounts: Callable[[StartTask], Mounts],
+        find_network: Callable[[StartTask], OwnNetwork | None] = lambda _order: None,
     ) -> None:
+        self._find_network = find_network
         self._boot_id = boot_id
         self._choose_mounts = choose_mounts
         self._enter = enter
@@ -106,10 +111,10 @@ class Forker:
             os.setsid()
             self._enter(order.cgroup)
             # Close all of the launcher's files, especially the write end of the gate.
-            low, high = sorted((self._gate, errors))
-            os.closerange(3, low)
-            os.closerange(low + 1, high)
-            os.closerange(high + 1, self.limits[1])
+            network = self._find_network(order)
+            kept = sorted((self._gate, errors, *(network.files if network else ())))
+            for low, high in pairwise((2, *kept, self.limits[1])):
+                os.closerange(low + 1, high)
             if os.read(self._gate, 1) != _GO:
                 raise OSError("the launcher has not opened the gate")
             mounts = self._choose_mounts(order)
@@ -121,6 +126,8 @@ class Forker:
                 listener = listen_on_unix_socket(served.socket)
             if order.bridge is not None:
                 join_bridge(order.bridge)
+            elif network is not None:
+                network.join()
             enter_new_namespaces(order.restrictions.namespaces, errors, mounts)
             self._set_up(order)
             if wanted is not None and listener is not None:

@@ -154,13 +154,26 @@ class Hello(Value, tag=True):
     free_inodes_min: int = 0
 
 
+class Loopback(Value):
+    """A network with a loopback of its own; see `own_networks.py`.
+
+    Attributes:
+        command: The path of `pasta`, and its options.
+        hosts, resolvers: The files to mount as /etc/hosts and /etc/resolv.conf, or "" for none.
+    """
+
+    command: tuple[str, ...]
+    hosts: str = ""
+    resolvers: str = ""
+
+
 class StartTask(Value, tag=True):
     """Start a task. Repeating this order does not start the launch again.
 
     Attributes:
         user: None for the launcher's own user.
         cgroup: The name of the task's cgroup, or "" for none.
-        terminal, bridge: None for a task without one.
+        terminal, bridge, loopback: None for a task without one.
         own_shm: True for a private /dev/shm, if the launcher can provide it.
         own_tmp: A directory to mount as /tmp and /var/tmp if possible, or "" for none.
         predecessor: The launch that must succeed first, or None to start immediately.
@@ -208,6 +221,7 @@ class StartTask(Value, tag=True):
     lease: Lease | None = None
     stdin: str = ""
     has_placeholders: bool = False
+    loopback: Loopback | None = None
 
     @property
     def survives_oom(self) -> bool:

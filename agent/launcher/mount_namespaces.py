@@ -52,6 +52,8 @@ class MountNamespaces:
             read_only=order.read_only,
             sandbox=sandbox,
             hides_others=hides_others,
+            hosts=order.loopback.hosts if order.loopback else "",
+            resolvers=order.loopback.resolvers if order.loopback else "",
         )
 
     def can_prepare(self, order: StartTask) -> bool:

@@ -11,6 +11,7 @@ import fcntl
 import os
 import signal
 import socket
+import stat
 import struct
 import sys
 from collections.abc import Iterable
@@ -79,6 +80,7 @@ class Mounts(Value):
         read_only: Directories to mount read-only, whose paths no user can replace.
         sandbox: A directory to mount on `FIXED_SANDBOX`, or "" for none.
         hides_others: True to hide the processes of other users in /proc.
+        hosts, resolvers: See `Loopback`.
     """
 
     own_shm: bool = False
@@ -87,6 +89,8 @@ class Mounts(Value):
     read_only: tuple[str, ...] = ()
     sandbox: str = ""
     hides_others: bool = False
+    hosts: str = ""
+    resolvers: str = ""
 
 
 NO_MOUNTS: Final = Mounts()
@@ -121,8 +125,10 @@ def enter_new_mounts(mounts: Mounts) -> None:
         _mount_read_only(os.fsencode(directory))
     if mounts.sandbox:
         _mount(os.fsencode(mounts.sandbox), FIXED_SANDBOX.encode(), None, _MS_BIND)
-    if mounts.passwd:
-        _mount(os.fsencode(mounts.passwd), b"/etc/passwd", None, _MS_BIND)
+    files = {"passwd": mounts.passwd, "hosts": mounts.hosts, "resolv.conf": mounts.resolvers}
+    for name, file in files.items():
+        if file:
+            _mount(os.fsencode(file), f"/etc/{name}".encode(), None, _MS_BIND)
     if mounts.own_shm:
         _mount_shm()
     if mounts.own_tmp:
@@ -143,6 +149,14 @@ def enter_new_network(resolvers: str) -> None:
         _mount(resolvers.encode(), b"/etc/resolv.conf", None, _MS_BIND)
 
 
+def provide_tun_device() -> None:
+    """Enter a mount namespace in which any user may open /dev/net/tun. Raises OSError."""
+    _unshare({"mount"})
+    _mount(b"tun", b"/dev/net", b"tmpfs", _MS_NOEXEC, b"mode=755,size=4k")
+    os.umask(0)
+    os.mknod("/dev/net/tun", stat.S_IFCHR | 0o666, os.makedev(10, 200))
+
+
 def return_to(namespace: int) -> None:
     """Move the calling thread into the namespace of a file descriptor. Raises OSError."""
     if _LIBC.setns(namespace, _ANY_KIND) != 0:
@@ -159,7 +173,7 @@ class TaskNamespaces:
 
     With a user namespace, any task can create more namespaces and mount anything in them, such as a
     symlink over its sandbox or a script over a program. Those namespaces are therefore joined only
-    with the task's own privileges.
+    with the task's own privileges. A network has no mounts, and may belong to `pasta`.
     """
 
     def __init__(self, pid: int) -> None:
@@ -169,7 +183,7 @@ class TaskNamespaces:
             file = os.open(f"/proc/{pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC)
             if _is_own(file, name):
                 os.close(file)
-            elif name != "user" and _has_our_owner(file):
+            elif name == "net" or (name != "user" and _has_our_owner(file)):
                 self._launcher_created[name] = file
             else:
                 self._task_created[name] = file

@@ -9,6 +9,7 @@ from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import LaunchPhase, StartTask
 from trimast.agent.launcher.mount_namespaces import MountNamespaces
 from trimast.agent.launcher.namespaces import FIXED_SANDBOX
+from trimast.agent.launcher.own_networks import OwnNetworks
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.slots import Slots
 from trimast.agent.launcher.spawn import Plan, Spawner
@@ -20,6 +21,7 @@ class Starter:
 
     Attributes:
         slots: The reusable slots of the tasks that it has started.
+        networks: The networks of those with a loopback of their own.
     """
 
     def __init__(self, journal: Journal, cgroups: TaskCgroups) -> None:
@@ -29,7 +31,10 @@ class Starter:
         self.can_mount = self._namespaces.can_mount
         self.can_mount_sandbox = self.can_mount and _create_mount_point()
         self.slots = Slots(cgroups, self._namespaces)
-        self._forker = Forker(boot_id(), cgroups.enter, self._namespaces.choose_mounts)
+        self.networks = OwnNetworks()
+        self._forker = Forker(
+            boot_id(), cgroups.enter, self._namespaces.choose_mounts, self.networks.find
+        )
         self._spawner: Spawner | None = None
         try:
             self._spawner = Spawner(journal.directory, boot_id(), self._forker.limits)
@@ -59,7 +64,12 @@ class Starter:
         return launches + self._fork_all(to_fork)
 
     def _plan(self, order: StartTask, *, is_protected: bool) -> Plan | None:
-        if self._spawner is None or order.stdin or not self._namespaces.can_prepare(order):
+        if (
+            self._spawner is None
+            or order.stdin
+            or order.loopback
+            or not self._namespaces.can_prepare(order)
+        ):
             return None
         entries = self._cgroups.list_entries(order.cgroup)
         return self._spawner.plan(order, entries, resets_oom_score=is_protected)
@@ -80,6 +90,8 @@ class Starter:
         if not orders:
             return []
         try:
+            for order in orders:
+                self.networks.acquire(order)
             launches = self._forker.fork_all(orders)
         except OSError as error:
             return [self._give_up(order, error) for order in orders]

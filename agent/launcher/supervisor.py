@@ -85,6 +85,7 @@ class Supervisor:
         self.list_commands: Callable[[LaunchId], list[int]] = lambda _launch: []
         """Returns the pids of the commands that run inside a task."""
         self._slots = self._starter.slots
+        self._networks = self._starter.networks
         self._orphans = Orphans(journal.directory)
         self._exiting: list[Launch] = []
         self._exited: list[Launch] = []
@@ -106,11 +107,12 @@ class Supervisor:
         """When `check_running` is due by the monotonic clock, or None if no task needs it."""
         if self._lingering or any(stop.has_waiting for stop in self._stops.values()):
             return time.monotonic() + LINGER_POLL_S
-        if self._slots.due_s is not None and not self.live:
-            return self._slots.due_s
-        if self.live and self._cgroups.kind != PROCESS:
-            return self._oom_kills.due_s
-        return None
+        times_s = [self._networks.due_s]
+        if not self.live:
+            times_s.append(self._slots.due_s)
+        elif self._cgroups.kind != PROCESS:
+            times_s.append(self._oom_kills.due_s)
+        return min((due_s for due_s in times_s if due_s is not None), default=None)
 
     # Tasks of earlier launchers.
 
@@ -351,6 +353,7 @@ class Supervisor:
     def check_running(self) -> None:
         """Handle what no file descriptor reports: kills for memory, and the exits of children."""
         self._slots.remove_free(time.monotonic())
+        self._networks.close_idle(time.monotonic())
         if self.live and self._cgroups.kind != PROCESS and self._oom_kills.has_changed():
             self._kill_partial_tasks()
         for stop in self._stops.values():
@@ -412,6 +415,7 @@ class Supervisor:
         for launch in self._exited:
             self._read_exit(launch)
             self._end_placeholders(launch)
+            self._networks.release(launch)
         return list(self._exited)
 
     def record_exits(self) -> None:

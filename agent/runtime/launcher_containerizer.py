@@ -48,6 +48,7 @@ from trimast.agent.runtime.launch_pipeline import (
 )
 from trimast.agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
 from trimast.agent.runtime.launcher_upgrade import LauncherUpgrade, LiveTask
+from trimast.agent.runtime.loopbacks import Loopbacks
 from trimast.agent.runtime.podman.client import Podman
 from trimast.agent.runtime.podman.containers import RECORDS, Containers
 from trimast.agent.runtime.podman.images import Images
@@ -161,6 +162,7 @@ class LauncherContainerizer:
             room=room,
         )
         self._bridges = Bridges(directory, isolation.bridge_subnet, on_event)
+        self.loopbacks = Loopbacks(directory / "loopbacks")
         self.terminals = Terminals(directory)
         self.local_address = ""
         """Where tasks reach this agent without TLS. It is set once the server listens."""
@@ -178,6 +180,7 @@ class LauncherContainerizer:
             can_mount=lambda: self.link.can_mount,
             can_mount_sandbox=lambda: self.link.can_mount_sandbox,
             local_address=lambda: self.local_address,
+            for_loopback=self.loopbacks.order,
             logs=logs,
             admit=admit,
             caches=None if environments is None else environments.caches,

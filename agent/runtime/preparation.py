@@ -20,7 +20,14 @@ from trimast.agent.core.users import CLIENT
 from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds
-from trimast.agent.launcher.messages import Lease, Restrictions, StartTask, Streams, WatchTask
+from trimast.agent.launcher.messages import (
+    Lease,
+    Loopback,
+    Restrictions,
+    StartTask,
+    Streams,
+    WatchTask,
+)
 from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.agent.launcher.wire import MESSAGE_BYTES_MAX
 from trimast.agent.runtime.accounts import choose_name, format_passwd_entry, write_passwd
@@ -50,6 +57,7 @@ from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
+from trimast.model.jobs.choices import LOOPBACK_VARIABLE
 from trimast.model.jobs.gangs import split_peer
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.sandbox_paths import CWD_VARIABLE, PLACEHOLDER_LIST, STDIN_FILE
@@ -117,6 +125,7 @@ class LaunchPreparer:
         can_mount_sandbox: Returns whether the launcher can mount a sandbox at a fixed path.
         local_address: Returns the `HOST:PORT` at which tasks reach this agent without TLS.
         logs: The directory of `link_logs`, or None for no links.
+        for_loopback: Returns the network of a task with these variables, or None for the host's.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -136,8 +145,10 @@ class LaunchPreparer:
         can_mount: Callable[[], bool] = lambda: False,
         can_mount_sandbox: Callable[[], bool] = lambda: False,
         local_address: Callable[[], str] = lambda: "",
+        for_loopback: Callable[[dict[str, str]], Loopback | None] = lambda _variables: None,
         logs: Path | None = None,
     ) -> None:
+        self._for_loopback = for_loopback
         self._local_address = local_address
         self._logs = logs
         self._can_mount = can_mount
@@ -244,6 +255,7 @@ class LaunchPreparer:
             raise CannotStart(f"several nodes need an agent that can mount {FIXED_SANDBOX}")
         mount_point = FIXED_SANDBOX if mounts_sandbox else ""
         variables, umask = apply_context(environment(order, sandbox, user, mount_point))
+        wants_loopback = bool(variables.pop(LOOPBACK_VARIABLE, ""))
         if home := _find_home(order, user):
             variables["HOME"] = home
         cache = self._acquire_cache(order, sandbox, user)
@@ -319,6 +331,8 @@ class LaunchPreparer:
                     start = replace(start, environment=variables | {RUNTIME_VARIABLE: directory})
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
+            elif wants_loopback and self._can_mount():
+                start = replace(start, loopback=self._for_loopback(variables))
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds, podman_options)
 

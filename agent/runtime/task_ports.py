@@ -16,9 +16,10 @@ from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Task
 from trimast.agent.launcher.namespaces import join_network
 from trimast.agent.launcher.processes import is_running, list_tree
+from trimast.agent.runtime.loopbacks import TASK_ADDRESS
 from trimast.agent.runtime.usage import FindMainPids
 from trimast.auth.connection_owner import ConnectionOwners
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId
 from trimast.model.ports import PORTS
 from trimast.model.resource_syntax import resources_from_text
 from trimast.net.user_sockets import create_socket_as
@@ -62,10 +63,13 @@ class TaskPorts:
 
     async def connect(self, task: Task, port: int, /, uid: int) -> socket.socket:
         """Connect to a port on which the task listens."""
+        address = task.address
         if not task.metadata.has_own_network:
-            return await self._connect_on_host(task, port, uid)
+            if not _has_own_loopback(task):
+                return await self._connect_on_host(task, port, uid)
+            address = TASK_ADDRESS
         create_socket = partial(_create_socket_in_task, task, await self._find_main_pid(task), uid)
-        return await _connect_to_any(create_socket, _list_hosts(task.address), port)
+        return await _connect_to_any(create_socket, _list_hosts(address), port)
 
     async def connect_behind(self, task: Task, agent_port: int, /, uid: int) -> socket.socket:
         """Connect to the task's port to which one of the agent's ports leads."""
@@ -130,6 +134,17 @@ class TaskPorts:
         launch = LaunchId(task.key, task.fence)
         main_pids = await self._find_main_pids({launch: task.pid})
         return main_pids[launch]
+
+
+def _has_own_loopback(task: Task) -> bool:
+    """Return whether a task of a job has left the machine's network, which its agent decides."""
+    if task.key.framework_id != JOBS:
+        return False
+    try:
+        with _open_network(task, task.pid):
+            return True
+    except OSError:
+        return False
 
 
 def _list_hosts(address: str) -> list[str]:

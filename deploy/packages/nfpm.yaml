@@ -12,7 +12,7 @@ umask: 0o022
 overrides:
   deb: {depends: ["libc6 (>= 2.28)", libstdc++6, ca-certificates, tzdata, passwd]}
   rpm: {depends: ["glibc >= 2.28", libstdc++, ca-certificates, tzdata, shadow-utils]}
-recommends: [podman, containernetworking-plugins]
+recommends: [passt, podman, containernetworking-plugins]
 contents:
   - {src: environment, dst: /opt/trimast, type: tree}
   - {src: /opt/trimast/bin/trimast, dst: /usr/bin/trimast, type: symlink}

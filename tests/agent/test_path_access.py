@@ -36,7 +36,7 @@ REVIEWED: Final = {
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/shelf
-        runtime/podman/exit_marker runtime/uses/routes
+        runtime/podman/exit_marker runtime/uses/routes runtime/loopbacks launcher/own_networks
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir

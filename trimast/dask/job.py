@@ -49,7 +49,9 @@ class JobTemplate:
         self._python = python
         self._prologue = fields.pop("job_script_prologue", ())
         self._masters = fields.pop("masters")
-        self._fields = {**fields, "env": {**_ENV, **(fields.get("env") or {})}}
+        env = {**_ENV, **(fields.get("env") or {})}
+        # Workers connect to each other, on ports of their own choice.
+        self._fields = {**fields, "env": env, "network": fields.get("network") or "host"}
         tls = {key: getattr(security, key) for key in Security.__slots__}
         tls = {key: value for key, value in tls.items() if isinstance(value, str | bool)}
         self._settings = {"security": tls, "options": options}

@@ -191,7 +191,7 @@ class _CommonFields(TypedDict, total=False):
     agent, and `HOST:CONTAINER` at a static one. Example: `["6379", "8080:80"]`."""
     network: Literal["host", "none", "bridge"] | None
     """Network of each instance: that of the `host`, its own address on a `bridge`, or `none`.
-    Default: `host`; with `publish`, usually `bridge`."""
+    Default: `host`, but a batch job has its own loopback; with `publish`, usually `bridge`."""
     uses: list[str] | tuple[str, ...] | None
     """Services to connect to. Each task gets `NAME_HOST` and `NAME_PORT`, which always lead to a
     ready instance. The job starts once they are healthy. Example: `["db"]`."""

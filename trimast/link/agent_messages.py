@@ -106,6 +106,7 @@ _CHECKED: Final[Converters] = {
     "machine_name": Converter(str, _displayable),
     "setup_problems": Converter(list, _read_setup_problems),
     "no_limits_reason": Converter(str, _displayable),
+    "no_loopback_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),
     CopyOutcome: Converter(str, CopyOutcome),

@@ -540,6 +540,7 @@ class MachineReport(Value):
         setup_problems: Why some features may not work there. Each entry is a cause, a semicolon,
             and the remedy.
         has_shared_mounts: Whether tasks can write to a network or FUSE mount there.
+        no_loopback_reason: Why batch tasks get no loopback of their own there, or "".
     """
 
     usage: MachineUsage | None = None
@@ -548,6 +549,7 @@ class MachineReport(Value):
     disk: DiskUse | None = None
     setup_problems: tuple[str, ...] = ()
     has_shared_mounts: bool = False
+    no_loopback_reason: str = ""
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

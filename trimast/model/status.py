@@ -289,6 +289,8 @@ class AgentSummary(Struct, frozen=True):
             agent could start, each with the job and the error.
         setup_problems: Up to 20 agents on which some features may not work, such as GPUs or
             containers. Each problem is a cause, a semicolon, and the remedy.
+        without_loopbacks: The number of agents whose batch tasks share 127.0.0.1.
+        no_loopback_reason: The reason of one of them.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 
@@ -307,6 +309,8 @@ class AgentSummary(Struct, frozen=True):
     without_disk_quotas: int = 0
     failed_starts: dict[str, str] = field(default_factory=dict)
     setup_problems: dict[str, list[str]] = field(default_factory=dict)
+    without_loopbacks: int = 0
+    no_loopback_reason: str = ""
     omitted: dict[str, int] = field(default_factory=dict)
 
 

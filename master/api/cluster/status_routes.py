@@ -358,6 +358,7 @@ class StatusRoutes:
         failed_starts: dict[str, str] = {}
         setup_problems: dict[str, list[str]] = {}
         without_limits = 0
+        no_loopback_reasons: list[str] = []
         without_disk_quotas = 0
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
@@ -375,6 +376,7 @@ class StatusRoutes:
             machine = machine_report_of(leader_state, agent.agent_id)
             if machine.no_limits_reason:
                 without_limits += 1
+            no_loopback_reasons += filter(None, (machine.no_loopback_reason,))
             if machine.setup_problems:
                 setup_problems[agent.agent_id] = list(machine.setup_problems)
             disk = disk_use_of(leader_state, agent.agent_id)
@@ -426,6 +428,8 @@ class StatusRoutes:
             copies=copies[:AGENTS_NAMED_MAX],
             successors=addresses.find_successors(agent.id for agent in missing),
             without_limits=without_limits,
+            without_loopbacks=len(no_loopback_reasons),
+            no_loopback_reason=min(no_loopback_reasons, default=""),
             foreign=list_foreign(leader_state, monotonic_ms()),
             over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
             without_disk_quotas=without_disk_quotas,

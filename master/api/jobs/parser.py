@@ -56,6 +56,7 @@ class SubmittedFields(Struct):
     """The fields of a valid description that `parse_job` leaves to the route."""
 
     inherited_env: dict[str, str] | None = None
+    network: str | None = None
 
 
 def read_submitted_fields(description: str) -> SubmittedFields:

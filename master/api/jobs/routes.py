@@ -89,6 +89,7 @@ from trimast.model.jobs.rules import find_defaults, validate_job_rules
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
+from trimast.model.releases import FeatureGate
 from trimast.net.errors import ErrorReason
 from trimast.net.server.http_server import BODY_BYTES_MAX
 from trimast.net.server.large_input import read_input
@@ -223,8 +224,11 @@ class JobRoutes:
             sealed = seal_variables(call, self._cipher, inherited)
             job = job.with_run(variables_digest=sealed.digest)
             if known := call.registry.jobs.records.get(job.name):
+                job = job.with_run(may_leave_host=known.info.run.may_leave_host)
                 job = await match_stored_job(job, known, body)
                 job = keep_stored_variables(call, self._cipher, job, known, inherited)
+            if known is None or not job.runs_like(known.info):
+                job = _choose_network(call, job, fields.network)
             command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
             if job.run.variables_digest == sealed.digest:
                 command = replace(command, variables=sealed.variables)
@@ -543,6 +547,12 @@ def _check_exemption(known: JobInfo, job: JobInfo) -> None:
             f"{name_of(job.name)} has a time limit above the maximum, so it can get neither more "
             "instances nor another role; choose a new name, or see: trimast job time-limit",
         )
+
+
+def _choose_network(call: Call, job: JobInfo, named: str | None) -> JobInfo:
+    """Let a new batch job have a loopback of its own, unless it names a network."""
+    is_free = named is None and not job.policy.is_service
+    return job.with_run(may_leave_host=is_free and call.registry.follows(FeatureGate.OWN_LOOPBACKS))
 
 
 def _choose_role(call: Call, job: JobInfo, key: JobName) -> str:

@@ -24,6 +24,7 @@ from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.jobs.checkpoints import CheckpointPlan
+from trimast.model.jobs.choices import LOOPBACK_VARIABLE
 from trimast.model.jobs.context import (
     COMMIT_VARIABLE,
     CONTEXT_VARIABLE,
@@ -31,7 +32,15 @@ from trimast.model.jobs.context import (
     encode_context,
 )
 from trimast.model.jobs.gangs import NODE_KEY
-from trimast.model.jobs.info import JOBS, JobInfo, options_of, outputs_of, ports_of, run_info
+from trimast.model.jobs.info import (
+    JOBS,
+    JobInfo,
+    has_own_loopback,
+    options_of,
+    outputs_of,
+    ports_of,
+    run_info,
+)
 from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.provenance import find_commit
@@ -145,7 +154,7 @@ def _with_account(registry: RegistryState, job: JobRecord, task: TaskInfo) -> Ta
 def _with_defaults(
     registry: RegistryState, job: JobRecord, version: JobInfo, task: TaskInfo
 ) -> TaskInfo:
-    """Add the commit, and the context of a service or a cron job, unless the job sets them.
+    """Add the commit, the network, and the context of a service or a cron job, unless it has them.
 
     They are not stored with the tasks, so a change of them restarts nothing.
     """
@@ -158,6 +167,8 @@ def _with_defaults(
         if parent is not None and parent.info.policy.cron is not None:
             context["TZ"] = parent.info.policy.cron.time_zone
         defaults[CONTEXT_VARIABLE] = encode_context(context)
+    if has_own_loopback(version, task):
+        defaults[LOOPBACK_VARIABLE] = "1"
     if not defaults:
         return task
     variables = defaults | dict(task.command.environment)

@@ -2382,9 +2382,11 @@ class MachineReport(_message.Message):
     DISK_FIELD_NUMBER: _builtins.int
     SETUP_PROBLEMS_FIELD_NUMBER: _builtins.int
     HAS_SHARED_MOUNTS_FIELD_NUMBER: _builtins.int
+    NO_LOOPBACK_REASON_FIELD_NUMBER: _builtins.int
     no_limits_reason: _builtins.str
     has_shared_mounts: _builtins.bool
     """Tasks can write to a network or FUSE mount, so batch attempts hold a lease."""
+    no_loopback_reason: _builtins.str
     @_builtins.property
     def usage(self) -> Global___MachineReport.Usage: ...
     @_builtins.property
@@ -2402,10 +2404,11 @@ class MachineReport(_message.Message):
         disk: Global___DiskUse | None = ...,
         setup_problems: _abc.Iterable[_builtins.str] | None = ...,
         has_shared_mounts: _builtins.bool = ...,
+        no_loopback_reason: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "has_shared_mounts", b"has_shared_mounts", "no_limits_reason", b"no_limits_reason", "setup_problems", b"setup_problems", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "has_shared_mounts", b"has_shared_mounts", "no_limits_reason", b"no_limits_reason", "no_loopback_reason", b"no_loopback_reason", "setup_problems", b"setup_problems", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

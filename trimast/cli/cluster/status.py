@@ -164,6 +164,9 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Agents", outdated + _format_counts(summary.agents.states)
         if unlimited := summary.agents.without_limits:
             yield "Limits", f"not enforced on {pluralize(unlimited, 'agent')}; see: trimast agents"
+        if sharing := summary.agents.without_loopbacks:
+            agents = pluralize(sharing, "agent")
+            yield "Loopback", f"shared by jobs on {agents}: {summary.agents.no_loopback_reason}"
         if unprotected := summary.agents.without_disk_quotas:
             agents = pluralize(unprotected, "shared agent")
             risk = "so a user can fill the disk"

@@ -98,7 +98,7 @@ JOB_OPTIONS: Final = (
         "--network",
         "network",
         "Network of each instance: that of the host, its own address on a bridge, or none.  "
-        "[default: host; with publish, usually bridge]",
+        "[default: host, but a batch job has its own loopback; with publish, usually bridge]",
         kind="choice",
         choices=("host", "none", "bridge"),
     ),

@@ -161,6 +161,7 @@ class JobRun(Value):
         parameters: The names of the values in each item; see `JobItems`.
         traits: Derived from `template`, whatever was passed or stored.
         variables_digest: The key of its inherited variables in `JobsState.variables`, or b"".
+        may_leave_host: It is a batch job that names no network; see `has_own_loopback`.
     """
 
     template: TaskInfo
@@ -181,6 +182,7 @@ class JobRun(Value):
     parameters: Annotated[tuple[str, ...], Since(FeatureGate.PARAMETERS)] = ()
     traits: JobTraits = NO_TRAITS
     variables_digest: Annotated[bytes, Since(FeatureGate.INHERITED_VARIABLES)] = b""
+    may_leave_host: Annotated[bool, Since(FeatureGate.OWN_LOOPBACKS)] = False
 
     def __post_init__(self) -> None:
         force_setattr(self, "traits", read_traits(self.template))
@@ -479,6 +481,13 @@ def _data_of(run: JobRun) -> set[str]:
     """Return the host paths and the names of the volumes in which tasks keep data."""
     paths = {volume.host_path for volume in host_volumes_of(run.template) if not volume.read_only}
     return paths | {claim.name for claim in run.claims}
+
+
+def has_own_loopback(job: JobInfo, task: TaskInfo) -> bool:
+    """Return whether a task should get a network of its own, because nobody connects to it."""
+    if not job.run.may_leave_host or job.policy.is_gang or task.health_check is not None:
+        return False
+    return network_of(task) is Network.HOST and not has_image(task) and not _map_ports(task)
 
 
 def run_info(

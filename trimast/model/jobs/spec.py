@@ -188,7 +188,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         doc(
             "Network of each instance: that of the `host`, its own address on a `bridge`, or"
             " `none`.",
-            unset="`host`; with `publish`, usually `bridge`",
+            unset="`host`, but a batch job has its own loopback; with `publish`, usually `bridge`",
         ),
     ] = None
     uses: Annotated[

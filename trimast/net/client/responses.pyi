@@ -102,6 +102,8 @@ class AgentSummary(TypedDict):
     without_disk_quotas: int
     failed_starts: dict[str, str]
     setup_problems: dict[str, list[str]]
+    without_loopbacks: int
+    no_loopback_reason: str
     omitted: dict[str, int]
 
 # trimast.master.api.results.sandbox_routes.AttemptFilePart
