@@ -400,7 +400,9 @@ def _add_link_services(
         ),
         server,
     )
-    agent_link_pb2_grpc.add_RunningJobsServicer_to_server(RunningJobsService(leader_check), server)
+    agent_link_pb2_grpc.add_RunningJobsServicer_to_server(
+        RunningJobsService(leader_check, leader.operator_requests), server
+    )
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
         SchedulerService(
             leader_check, leader.streams, replica.metrics.called, limits.idle_frameworks

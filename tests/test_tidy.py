@@ -44,8 +44,8 @@ _RECONFIGURATION = _RAFT | {"trimast.replication.reconfiguration"}
 _CLIENTS = _SHARED | {"trimast.framework", "trimast.jobs", "trimast.local"}
 
 _AGENT_PARTS = (
-    *("core", "sandbox", "results", "environments", "auth", "checkpoints", "runtime", "disk"),
-    *("mesos", "server"),
+    *("core", "sandbox", "packs", "results", "environments", "auth", "checkpoints", "runtime"),
+    *("disk", "mesos", "server"),
 )
 """The directories of the agent above the launcher. Each may import only those before it."""
 _AGENT_BASE = _SHARED | {
@@ -110,7 +110,7 @@ ORDERS = {
     "master/leader": """
         batches failure_memory periodic presence settings steps allocator liveness context
         events effects requests served_users closing_times grace_periods usable_resources
-        checkpoints results frameworks scheduler services jobs agents holders pools
+        results frameworks scheduler services jobs agents holders pools
         state allocation roles handover operator_commands decisions failed_commands takeover
         timers dispatch
     """,

@@ -25,7 +25,7 @@ from trimast.agent.core.tasks.sandbox_lookup import sandboxes_in_use
 from trimast.agent.core.write_ahead import records_of
 from trimast.agent.disk.free_space import find_floor, find_reserve
 from trimast.agent.launcher.messages import Order
-from trimast.agent.migrations import delete_obsolete_files
+from trimast.agent.migrations import delete_obsolete_files, move_checkpoints
 from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.runtime.gpu_drivers import prepare_gpus
 from trimast.agent.runtime.gpu_monitor import GpuWatch
@@ -55,7 +55,6 @@ from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
 from trimast.model.agent_link import MachineReport
-from trimast.model.ids import JOBS
 from trimast.net.errors import CannotListen
 from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.net.server.metrics import new_registry
@@ -191,7 +190,9 @@ class RunningAgent:
             disk_limits=disk_limits,
             submit=self.submit,
         )
-        self._storage: Storage = Storage(context, self._send_to_launcher)
+        self._storage: Storage = Storage(
+            context, self._send_to_launcher, lambda: self._execution.disk.find_room()
+        )
         self._execution: Execution = Execution(context, self._storage, self._on_container_event)
         self._job_metrics = JobMetrics(
             self._state, self._storage.sandboxes.current_owner_of_launch, lambda: self._gpus.usage
@@ -200,11 +201,12 @@ class RunningAgent:
         self._copiers: Copiers = Copiers(
             CopierContext(
                 state=self._state,
-                storage=self._storage.checkpoints.storage,
+                builder=self._storage.checkpoints.builder,
                 sandboxes=self._storage.sandboxes,
                 join_round=self._link.join_round,
                 find_limit=disk_limits.granted_to,
                 find_full_disk=self._execution.containerizer.find_full_disk,
+                hold_still=self._execution.containerizer.hold_still,
             )
         )
         self._assemble_core(stamps, disk_limits)
@@ -243,8 +245,8 @@ class RunningAgent:
             prober=self._execution.prober,
             uploader=self._execution.uploader,
             manifests=self._execution.manifests,
-            result_checker=self._storage.result_checker,
-            copier=self._execution.copier,
+            holder=self._storage.holder,
+            seal=self._storage.seal,
             disk_limits=disk_limits,
             volumes=self._execution.volumes,
             routes=self._execution.containerizer.routes,
@@ -270,7 +272,8 @@ class RunningAgent:
         """Start all components, or raise CannotListen, LauncherUnusable or OSError."""
         await self._gpus.begin()
         # Before that, a peer would be told that the checkpoints are lost.
-        self._storage.checkpoints.storage.load()
+        move_checkpoints(self._work_dir.path, self._storage.store)
+        self._storage.store.open()
         await self._servers.main.start()
         if self._servers.for_executors is not self._servers.main:
             await self._servers.for_executors.start()
@@ -308,11 +311,10 @@ class RunningAgent:
             )
         )
         self._background_tasks.start(self._execution.disk.run(held))
-        self._background_tasks.start(self._execution.disk.keep_shelf())
         self._background_tasks.start(self._execution.containerizer.images.keep_collecting())
-        self._background_tasks.start(self._storage.result_checker.record_missing())
+        self._background_tasks.start(self._storage.recover())
         self._background_tasks.start(self._storage.cache_collector.keep_collecting())
-        self._background_tasks.start(self._storage.checkpoints.retention.keep_collecting())
+        self._background_tasks.start(self._storage.collector.keep_collecting_checkpoints())
         self._background_tasks.start(self._copiers.keep_copying())
         self._background_tasks.start(self._storage.logs.keep_rotating())
         self._background_tasks.start(
@@ -381,9 +383,9 @@ class RunningAgent:
         await self._execution.containerizer.close(end=stopping is not None and stopping.end_tasks)
         self._execution.uploader.close()
         await self._storage.checkpoints.close()
-        await self._execution.copier.close()
+        await self._storage.holder.close()
         await self._execution.manifests.close()
-        await self._storage.result_checker.close()
+        await self._storage.sealer.close()
         await self._storage.fetcher.close()
         self._execution.volumes.close()
         await self._journal.close()
@@ -427,16 +429,6 @@ class RunningAgent:
 
     def _on_container_event(self, event: ev.AgentEvent) -> None:
         self._submit_stop_warning()
-        if (
-            isinstance(event, ev.ProcessExited | ev.ProcessVanished)
-            and event.key.framework_id == JOBS
-        ):
-            task = self._state.tasks.get(event.key)
-            if task is not None and not self._state.is_inherited(task.metadata):
-                sandbox = self._storage.sandbox_of(task)
-                self._storage.result_checker.record_soon(
-                    sandbox, is_service=task.metadata.is_service
-                )
         self.submit(event)
 
     def _on_link_event(self, event: LinkEvent) -> None:

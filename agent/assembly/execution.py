@@ -14,7 +14,6 @@ from trimast.agent.disk.usage import Sources
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.mesos.executor_streams import ExecutorStreams
-from trimast.agent.results.copier import Disk, ResultCopier
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.uploader import Uploader
@@ -108,7 +107,6 @@ class Execution:
             free_images=self.containerizer.images.free_unused,
             list_downloads=storage.fetcher.list_cached,
             shrink_downloads=storage.fetcher.shrink_cache,
-            list_checkpoints=storage.checkpoints.retention.list_sizes,
         )
         limits = Limits(
             kept_max=config.sandboxes_max,
@@ -123,20 +121,13 @@ class Execution:
             context.work_dir.path,
             sources,
             storage.finished,
+            storage.collector,
             context.submit,
             limits=limits,
             task_limits=context.disk_limits,
             every_ms=config.container_disk_watch_interval_ms,
             inputs=self.inputs,
             registry=context.registry,
-        )
-        shelf = storage.finished.shelf
-        self.copier = ResultCopier(
-            storage.sandboxes,
-            storage.logs.lock,
-            Disk(self.disk.find_room, shelf.lock, shelf.add, self.disk.discard),
-            identity=context.access.identity,
-            send=context.link.send,
         )
 
 

@@ -7,13 +7,13 @@ import structlog
 from trimast.agent.assembly.context import Context
 from trimast.agent.assembly.execution import Execution
 from trimast.agent.assembly.storage import Storage
+from trimast.agent.packs.output_routes import wait_for_recovery
 from trimast.agent.runtime.gpu_monitor import GpuWatch
-from trimast.agent.sandbox.output_routes import Run, wait_for_recovery
 from trimast.agent.server.node_routes import NodeRoutes
 from trimast.agent.server.routes import add_routes, may_exec
 from trimast.agent.server.volume_routes import VolumeHandler
 from trimast.model.agent_link import ExpectedResult, ResultsDamaged
-from trimast.model.jobs.info import InstanceId
+from trimast.model.ids import JobName
 from trimast.net.server.http_server import HttpServer, add_recent_log_route, new_application
 from trimast.net.server.metrics import add_metrics_route
 from trimast.net.server.open_files import http_connections_max
@@ -35,7 +35,7 @@ class HttpServers:
         else:
             add_metrics_route(app, context.registry, identity.expiry_times)
         add_recent_log_route(app)
-        wait_for_recovery(app, storage.sandboxes)
+        wait_for_recovery(app, storage.reader)
         loop = asyncio.get_running_loop()
         executor_api = add_routes(
             app,
@@ -47,12 +47,11 @@ class HttpServers:
             masters=lambda: context.finder.addresses,
             leader_host=lambda: context.link.leader_host,
             containerizer=execution.containerizer,
-            sandboxes=storage.sandboxes,
-            checkpoints=storage.checkpoints.storage,
+            reader=storage.reader,
+            sealer=storage.sealer,
             logs=storage.logs,
             explain_deletion=storage.finished.deletions.explain,
-            verify=storage.checksums.verify,
-            on_damaged=lambda runs: loop.call_soon_threadsafe(_report_damage, context, runs),
+            on_damaged=lambda *damage: loop.call_soon_threadsafe(_report_damage, context, *damage),
             metrics=context.metrics,
             read_gpus=lambda: gpus.usage,
             registry=context.registry,
@@ -82,11 +81,10 @@ class HttpServers:
             )
 
 
-def _report_damage(context: Context, runs: list[Run]) -> None:
+def _report_damage(
+    context: Context, job: JobName, fence: int, results: list[ExpectedResult]
+) -> None:
     """Tell the leader, if there is one. Otherwise the next read finds the damage again."""
-    attempts = [InstanceId.parse(run.key.task_id) for run in runs]
-    job = attempts[0].job
-    log.error("results_damaged", job=job, count=len(runs))
+    log.error("results_damaged", job=job, count=len(results))
     if (link := context.state.link) is not None:
-        results = tuple(ExpectedResult(attempt.number, attempt.attempt) for attempt in attempts)
-        context.link.send(ResultsDamaged(link.link_id, job, runs[0].fence, results))
+        context.link.send(ResultsDamaged(link.link_id, job, fence, tuple(results)))

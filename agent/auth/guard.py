@@ -141,7 +141,7 @@ AGENT_ROUTES: Final = Routes(
     [
         ("/(health|ready|version)(/.*)?", "", None),
         # `PeerRoute` checks the caller.
-        (f"{PEER_PREFIX}/jobs/[^/]+/(files|checkpoint)", "GET HEAD", None),
+        (f"{PEER_PREFIX}/jobs/[^/]+/(files|records|checkpoint)", "GET HEAD", None),
         (
             f"{NODE_CALL_PATH}|{NODE_RUN_PATH}|{NODE_FILES_PATH}|{NODE_SYNC_PATH}/[a-z]+",
             "POST",

@@ -2,14 +2,13 @@
 
 import re
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Final
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from trimast.agent.sandbox.files import PathLookup
-from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.agent.packs.files import PathLookup
+from trimast.agent.packs.reader import Run
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
@@ -53,8 +52,8 @@ def _launch_of(key: TaskKey, fence: int) -> tuple[TaskKey, int]:
 
 
 class RequestOwners:
-    def __init__(self, sandboxes: Sandboxes, paths: PathLookup) -> None:
-        self._sandboxes = sandboxes
+    def __init__(self, paths: PathLookup) -> None:
+        self._reader = paths.reader
         self._paths = paths
 
     def owner_of_request(self, request: web.Request) -> Owner | None:
@@ -72,10 +71,10 @@ class RequestOwners:
         elif "name" in names or "/files/" not in request.path:
             return None
         # Look only once. Another thread may be creating the sandbox.
-        sandbox = self._sandbox_of(request)
-        if sandbox is None:
+        run = self._find_run(request)
+        if run is None:
             return Owner(UNKNOWN, is_missing=_names_task(request))
-        return Owner(self._sandboxes.current_owner_of(sandbox))
+        return Owner(self._reader.owner_of(run))
 
     @web.middleware
     async def protect_former_owner(
@@ -84,10 +83,10 @@ class RequestOwners:
         """Refuse commands in a task from before a handover, whose uid reaches other work too."""
         if not request.path.startswith(("/exec/", "/attach/", "/stdin/")):
             return await handler(request)
-        sandbox = self._sandbox_of(request)
-        if sandbox is None:
+        run = self._find_run(request)
+        if run is None or run.sandbox is None:
             return await handler(request)
-        started_for = owner_of(sandbox)
+        started_for = run.sandbox.owner
         if current_principal().validate_permission(Verb.EXEC, started_for) is None:
             return await handler(request)
         error = (
@@ -97,18 +96,21 @@ class RequestOwners:
         record_refused(f"{request.method} {request.path}", error)
         return json_error(403, error)
 
-    def _sandbox_of(self, request: web.Request) -> Path | None:
+    def _find_run(self, request: web.Request) -> Run | None:
         names = request.match_info
         if "task_id" not in names:
             resolved = self._paths.find(request.query.get("path", ""), _parse_fence(request))
             if resolved is None:
                 return None
-            return resolved.sandbox
-        # Only output can be requested for an earlier launch. Commands run in the newest one.
-        is_output = request.path.startswith("/sandbox/")
+            return resolved.run
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
-        fence = _parse_fence(request) if is_output else None
-        return self._sandboxes.find(key, fence)
+        if request.path.startswith("/sandbox/"):
+            return self._reader.find_launch(key, _parse_fence(request))
+        # Only output can be requested for an earlier launch. Commands run in the newest sandbox.
+        sandboxes = self._reader.sandboxes
+        path = sandboxes.find(key)
+        record = None if path is None else sandboxes.find_record(path)
+        return None if record is None else Run(key, 0, 0, record.fence, record)
 
 
 def _names_task(request: web.Request) -> bool:

@@ -5,7 +5,7 @@ length of its header in two bytes, the header in MessagePack, and the contents o
 Unlike tar, this can be parsed in bounded memory before it is verified, and so while it arrives.
 
 The first entries are what the attempt has deleted and changed. The other members of a gang read
-only that part.
+only that part. The last entries are the results outside the directory; see `carried.py`.
 """
 
 import errno
@@ -22,11 +22,12 @@ from pathlib import Path
 from typing import Final
 from zlib import crc32
 
-from msgspec import DecodeError, Struct, msgpack
+from msgspec import DecodeError, Struct, field, msgpack
 
-from trimast.agent.checkpoints.listing import ENTRIES_MAX, Listing, list_directory
-from trimast.agent.checkpoints.segments import SegmentWriter
+from trimast.agent.checkpoints.carried import CARRIED_MAX, STAGING, Carrier, InputChecksums
+from trimast.agent.checkpoints.listing import ENTRIES_MAX, FileStatus, Listing, list_directory
 from trimast.agent.core.tasks.task import FullDisk
+from trimast.agent.packs.segments import SegmentWriter
 from trimast.agent.sandbox.contents import Sidecar, write_sidecar
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
@@ -67,6 +68,18 @@ class _Header(Struct, frozen=True, array_like=True):
     deleted: bytes = b""
 
 
+class _AnyHeader(_Header, frozen=True, array_like=True):
+    """The description of an entry that may be outside the checkpoint directory.
+
+    Attributes:
+        is_carried: Whether it is. Its path is then relative to the sandbox.
+        input_checksum: That of the input which the attempt had at this path, or None.
+    """
+
+    is_carried: bool = False
+    input_checksum: int | None = None
+
+
 _Stamps = dict[bytes, tuple[int, int, int, int]]
 """The type, the size and the modification time of each path, which tell whether it has changed."""
 
@@ -76,11 +89,14 @@ class Baseline(Struct, frozen=True, array_like=True):
 
     stamps: _Stamps
     had_conflicts: bool = False
+    inputs: InputChecksums = field(default_factory=dict)
 
 
-def record_baseline(sandbox: Path, directory: str, *, had_conflicts: bool) -> None:
+def record_baseline(
+    sandbox: Path, directory: str, inputs: InputChecksums, *, had_conflicts: bool
+) -> None:
     """Remember the directory with which a task starts. Raises OSError."""
-    baseline = Baseline(list_stamps(list_directory(sandbox, directory)), had_conflicts)
+    baseline = Baseline(list_stamps(list_directory(sandbox, directory)), had_conflicts, inputs)
     write_sidecar(sandbox, Sidecar.CHECKPOINT, msgpack.encode(baseline))
 
 
@@ -153,6 +169,28 @@ def pack(
     return changes_bytes
 
 
+def pack_carried(carrier: Carrier, baseline: Baseline, archive: SegmentWriter) -> None:
+    """Add the results outside the directory to an archive. Raises OSError."""
+
+    def add_header(name: str, entry: FileStatus) -> None:
+        path = os.fsencode(name)
+        if crc32(path) % _FILES_PER_SEGMENT == 0:
+            archive.end_segment()
+        header = _AnyHeader(
+            path,
+            entry.mode,
+            divmod(entry.mtime_ns, 10**9),
+            size_bytes=entry.size_bytes if entry.has_contents else 0,
+            link=entry.link,
+            is_carried=True,
+            input_checksum=baseline.inputs.get(path),
+        )
+        _add_header(header, archive)
+
+    carrier.pack(archive, add_header)
+    archive.end_segment()
+
+
 def _add_header(header: _Header, archive: SegmentWriter) -> None:
     encoded = msgpack.encode(header)
     archive.write(len(encoded).to_bytes(_LENGTH_BYTES) + encoded)
@@ -188,10 +226,12 @@ class Unpacker:
     Attributes:
         conflicts: The paths that members of a gang have changed in different ways. The first
             change wins, and the instance's own comes first.
+        replaced_inputs: The input that the results in `STAGING` had replaced.
     """
 
     def __init__(self, sandbox: Path, owner: Owner | None, directory: str) -> None:
         self.conflicts: set[str] = set()
+        self.replaced_inputs = InputChecksums()
         self._sandbox = sandbox
         self._owner = owner
         self._directory = directory
@@ -205,6 +245,7 @@ class Unpacker:
             changes_bytes: The size of its changes, or 0 if no others are merged afterwards.
         """
         self._changes = {}
+        self.replaced_inputs.clear()
         try:
             self._changes = self._apply(ChunkReader(chunks), changes_bytes)
         except (FetchFailed, OSError) as error:
@@ -232,21 +273,28 @@ class Unpacker:
         changes: dict[str, bytes] = {}
         with closing(SandboxTree(self._sandbox, self._owner)) as tree:
             try:
-                for _ in range(2 * ENTRIES_MAX + 1):  # As many may have been deleted.
+                for _ in range(2 * ENTRIES_MAX + CARRIED_MAX + 1):  # As many may have been deleted.
                     if reader.is_at_end():
                         return changes
                     is_change = reader.position < changes_bytes
                     length = int.from_bytes(b"".join(reader.read(_LENGTH_BYTES)))
-                    header = msgpack.decode(b"".join(reader.read(length)), type=_Header)
+                    header = msgpack.decode(b"".join(reader.read(length)), type=_AnyHeader)
                     path = f"{self._directory}/{os.fsdecode(header.deleted or header.path)}"
                     contents = reader.read(header.size_bytes)
-                    if is_change:
+                    if header.is_carried:
+                        self._stage(header, contents, tree)
+                    elif is_change:
                         changes[path] = self._apply_change(header, contents, tree, path)
                     elif not header.deleted:
                         _create(header, contents, tree, path)
             except DecodeError, ValueError, OverflowError, RecursionError:
                 raise CheckpointLost(_DAMAGED) from None
         raise CheckpointLost(_DAMAGED)
+
+    def _stage(self, header: _AnyHeader, contents: Iterator[memoryview], tree: SandboxTree) -> None:
+        _create(header, contents, tree, f"{STAGING}/{os.fsdecode(header.path)}")
+        if header.input_checksum is not None:
+            self.replaced_inputs[header.path] = header.input_checksum
 
     def _apply_change(
         self, header: _Header, contents: Iterator[memoryview], tree: SandboxTree, path: str

@@ -7,7 +7,7 @@ import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -17,12 +17,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.checkpoints.archive import Baseline, check_size, check_unchanged, list_stamps
+from trimast.agent.checkpoints.builder import CheckpointBuilder, RunningCopy
+from trimast.agent.checkpoints.carried import ResultsChanging
 from trimast.agent.checkpoints.listing import Listing
-from trimast.agent.checkpoints.segments import StillChanging
 from trimast.agent.checkpoints.snapshot import DirectoryWatch, Snapshot
-from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import FullDisk, Phase, Task
+from trimast.agent.packs.segments import StillChanging
 from trimast.agent.sandbox.contents import Sidecar, read_sidecar
 from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -51,6 +52,10 @@ OVERDUE_S: Final = 30.0
 TRIES_PER_POLL: Final = 5
 IDLE_PER_BUSY: Final = 9
 """So listings and copies take at most a tenth of the time."""
+RUNNING_PER_FROZEN: Final = 49
+"""So a task whose files never rest is frozen for at most a fiftieth of the time."""
+FREEZE_S: Final = 0.05
+"""The time that the launcher gets to freeze a task. A snapshot notices if it has not."""
 THREADS_PER_USER: Final = 2
 NEVER_STILL: Final = "its files change faster than they can be copied"
 NO_ROUND: Final = "it waits for the leader, for a transfer, or for the rest of its gang"
@@ -63,14 +68,16 @@ class CopierContext(Struct, frozen=True):
         join_round: See `MasterLink.join_round`.
         find_limit: Returns the disk limit of a task in bytes, or None.
         find_full_disk: Returns when the disk was full while a task ran, or None.
+        hold_still: Freezes a task with True, and thaws it with False, as far as that is possible.
     """
 
     state: AgentState
-    storage: CheckpointStorage
+    builder: CheckpointBuilder
     sandboxes: Sandboxes
     join_round: Callable[[AgentId, RoundReport], Awaitable[int]]
     find_limit: Callable[[Task], int | None]
     find_full_disk: Callable[[LaunchId], FullDisk | None]
+    hold_still: Callable[[LaunchId, bool], None] = lambda _launch, _is_still: None
 
 
 class Copiers:
@@ -132,6 +139,7 @@ class _Copier:
         self._context = context
         self._threads = threads
         self._task = task
+        self._launch = LaunchId(task.key, task.fence)
         self._plan = plan
         self._is_gang = plan.is_taken_after_success
         self._sandbox = sandbox
@@ -143,6 +151,10 @@ class _Copier:
         self._unchanged_s = time.monotonic()
         """The last time at which the directory is known to have been equal to its checkpoint."""
         self._busy_s = 0.0
+        self._is_restless = False
+        """Whether the next try should freeze the task."""
+        self._may_freeze_s = -math.inf
+        self._frozen_s: float | None = None
         self._newest = "them"
         """The file that has changed last, apart from growing logs."""
 
@@ -179,11 +191,14 @@ class _Copier:
             return
         if not has_changes and not self._is_gang:  # Another member may need the round.
             return
-        for tries_left in reversed(range(TRIES_PER_POLL if self._is_overdue else 1)):
+        for tries_left in reversed(range(TRIES_PER_POLL)):
             try:
                 await self._join_round(has_changes=has_changes)
-            except StillChanging:
-                if not tries_left or self._is_gang or self._busy_s > POLL_S:
+            except StillChanging as error:
+                # Results outside the directory must not delay its copy.
+                self._is_restless = self._is_overdue or isinstance(error, ResultsChanging)
+                is_costly = self._is_gang or self._busy_s > POLL_S
+                if not (self._is_restless and tries_left) or is_costly:
                     raise
             else:
                 return
@@ -200,7 +215,7 @@ class _Copier:
         if self._copied is not None:
             copy_id, copied = self._copied
             # A copy that the log has not recorded is deleted.
-            is_lost = self._context.storage.find(copy_id) is None
+            is_lost = self._context.builder.store.find_checkpoint(copy_id) is None
             return is_lost or listing.entries != copied.entries, is_quiet
         if self._baseline is None:
             self._baseline = read_sidecar(self._sandbox, Sidecar.CHECKPOINT, Baseline) or Baseline(
@@ -217,25 +232,49 @@ class _Copier:
             return
         began_s = time.monotonic()
         copy_id = replace(self._plan.id, fence=copy_fence(round_ms))
-        with closing(Snapshot(self._watch, self._stop)) as snapshot:
+        owner = context.sandboxes.owner_at(self._sandbox)
+        copy = RunningCopy(copy_id, self._plan, owner, self._stop, context.find_limit(self._task))
+        with ExitStack() as cleanup:
+            if self._is_restless and began_s >= self._may_freeze_s:
+                await self._freeze(copy, cleanup)
+            snapshot = cleanup.enter_context(closing(Snapshot(self._watch, self._stop)))
             await self._work(snapshot.pin)
             is_quiet = self._watch.measure_quiet_s() >= QUIET_S
             listed = RoundReport(self._plan.id, RoundStep.LISTED, round_ms)
             if self._is_gang and not await self._send(listed):
                 self._report_delay(NO_ROUND)
                 return
-            bytes_max = context.find_limit(self._task)
-            full_disk = context.find_full_disk(LaunchId(self._task.key, self._task.fence))
-            await self._work(partial(_confirm, snapshot, bytes_max, full_disk))
-            owner = context.sandboxes.owner_at(self._sandbox)
-            take = partial(context.storage.take_snapshot, copy_id, owner, snapshot, self._stop)
-            held = await self._work(take)
+            full_disk = context.find_full_disk(self._launch)
+            await self._work(partial(_confirm, snapshot, copy.bytes_max, full_disk))
+            held = await self._work(partial(context.builder.take_snapshot, copy, snapshot))
+        self._is_restless = False
         copied = replace(listed, step=RoundStep.COPIED, copy=held.report(), is_quiet=is_quiet)
         self._copied_s = began_s
         if await self._send(copied):
             self._copied = copy_id, snapshot.listing
             self._unchanged_s = began_s
             self.problem = ""
+
+    async def _freeze(self, copy: RunningCopy, cleanup: ExitStack) -> None:
+        """Copy what rests, and then freeze the task until the other files have been read."""
+        builder = self._context.builder
+        loop = asyncio.get_running_loop()
+        draft = ExitStack()
+        staging = await self._work(lambda: draft.enter_context(builder.store.draft()))
+        cleanup.callback(self._threads.submit, draft.close)
+        await self._work(lambda: builder.stage_resting(copy, self._watch.refresh(), staging))
+        self._frozen_s = time.monotonic()
+        self._context.hold_still(self._launch, True)
+        cleanup.callback(self._thaw)
+        copy.on_read = partial(loop.call_soon_threadsafe, self._thaw)
+        await asyncio.sleep(FREEZE_S)
+
+    def _thaw(self) -> None:
+        if self._frozen_s is not None:
+            self._context.hold_still(self._launch, False)
+            now_s = time.monotonic()
+            self._may_freeze_s = now_s + RUNNING_PER_FROZEN * (now_s - self._frozen_s)
+            self._frozen_s = None
 
     async def _send(self, report: RoundReport) -> int:
         assert self._context.state.agent_id is not None

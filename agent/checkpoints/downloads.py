@@ -23,9 +23,10 @@ from trimast.agent.checkpoints.archive import (
     record_baseline,
     verify,
 )
-from trimast.agent.checkpoints.route import INDEX_TYPE
-from trimast.agent.checkpoints.segments import Segment
-from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
+from trimast.agent.checkpoints.builder import CheckpointBuilder
+from trimast.agent.checkpoints.carried import STAGING, compute_input_checksums, place_carried
+from trimast.agent.packs.segments import HeldCheckpoint, Segment
+from trimast.agent.packs.transfer import INDEX_TYPE
 from trimast.agent.sandbox.contents import delete_directory
 from trimast.agent.sandbox.fetcher.job_inputs import AGENT_TIMEOUT_S, validate_mounted
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
@@ -68,8 +69,9 @@ class CheckpointDownloader:
         identity: The certificate of this agent, if it has one.
     """
 
-    def __init__(self, storage: CheckpointStorage, identity: HasContext | None = None) -> None:
-        self._storage = storage
+    def __init__(self, builder: CheckpointBuilder, identity: HasContext | None = None) -> None:
+        self._builder = builder
+        self._store = builder.store
         self._identity = identity
         self._pool = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="checkpoint-download")
         self._slots = FairSlots("checkpoint downloads", THREADS_MAX)
@@ -77,8 +79,10 @@ class CheckpointDownloader:
     async def restore(
         self, plan: CheckpointPlan, sandbox: Path, owner: Owner | None, wait: StartWait
     ) -> None:
-        """Give a task its checkpoint directory. After an error, the task must not start."""
+        """Give a task its checkpoint and earlier results. After an error, it must not start."""
         unpacker = Unpacker(sandbox, owner, plan.directory)
+        read_input = partial(compute_input_checksums, sandbox, plan.directory)
+        inputs = await run_stoppable(None, StopFlag(), read_input)
         source = plan.resume
         if source is None:
             create = partial(_create_directory, sandbox, owner, plan.directory)
@@ -89,6 +93,7 @@ class CheckpointDownloader:
 
             def replace_directory(chunks: Iterator[bytes]) -> None:
                 delete_directory(sandbox, plan.directory)
+                delete_directory(sandbox, STAGING)
                 if shutil.disk_usage(sandbox).free < source.size_bytes:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
                 _create_directory(sandbox, owner, plan.directory)
@@ -98,20 +103,25 @@ class CheckpointDownloader:
                 await wait.retry(partial(self._download, source, replace_directory))
                 for member in changes.values():
                     await wait.retry(partial(self._download, member, unpacker.merge, is_part=True))
-        finish = partial(_finish_restore, sandbox, plan.directory, unpacker.conflicts)
+
+        def finish() -> None:
+            place_carried(sandbox, owner, unpacker.replaced_inputs, inputs)
+            record_baseline(sandbox, plan.directory, inputs, had_conflicts=bool(unpacker.conflicts))
+            _report_conflicts(sandbox, unpacker.conflicts)
+
         await run_stoppable(None, StopFlag(), finish)
 
     async def copy(self, source: CheckpointSource, owner: str, wait: StartWait) -> None:
         """Make this agent a holder of a checkpoint."""
         # The last other holder may leave after this, so an earlier copy is not taken on trust.
         await self._delete_if_damaged(source)
-        if self._storage.find(source.id) is None:
+        if self._store.find_checkpoint(source.id) is None:
             stop = StopFlag()
             async with self._slots.hold(current_user()):
                 work = partial(self._try_new_segments, source, owner, stop)
                 await run_stoppable(self._pool, stop, work)
-        if self._storage.find(source.id) is None:
-            keep = partial(self._storage.add_copy, source, owner)
+        if self._store.find_checkpoint(source.id) is None:
+            keep = partial(self._builder.add_copy, source, owner)
             await wait.retry(partial(self._download, source, keep))
 
     def _try_new_segments(self, source: CheckpointSource, owner: str, stop: StopFlag) -> None:
@@ -131,7 +141,7 @@ class CheckpointDownloader:
             segments = self._read_index(holder, source.id)
             sizes = [segment.size_bytes for segment in segments]
             if sizes and min(sizes) > 0 and sum(sizes) == source.size_bytes:
-                self._storage.add_segments(source, owner, segments, fetch, stop)
+                self._builder.add_segments(source, owner, segments, fetch, stop)
 
     def _read_index(self, holder: CheckpointHolder, wanted: CheckpointId) -> list[Segment]:
         """Return the segments of a checkpoint, or [] if the holder does not name them."""
@@ -142,14 +152,14 @@ class CheckpointDownloader:
         return msgpack.decode(body, type=list[Segment])
 
     async def _delete_if_damaged(self, source: CheckpointSource) -> None:
-        held = self._storage.find(source.id)
+        held = self._store.find_checkpoint(source.id)
         if held is None:
             return
         try:
             await self._download(replace(source, holders=(), store=""), _read_to_end)
         except CheckpointLost:
             try:
-                await asyncio.to_thread(self._storage.delete, held)
+                await asyncio.to_thread(self._store.delete_checkpoint, held)
             except OSError as error:
                 raise classify_os_error(error).within(_name_of(source)) from None
 
@@ -187,7 +197,7 @@ class CheckpointDownloader:
         raise CheckpointLost(reasons or "no agent or store has it")
 
     def _list_sources(self, source: CheckpointSource) -> Iterator[tuple[str, _Chunks]]:
-        if held := self._storage.find(source.id):
+        if held := self._store.find_checkpoint(source.id):
             yield "on this agent", self._read_disk(held)
         for holder in source.holders:
             yield f"on {holder.agent_id}", self._read_holder(holder, source.id)
@@ -196,7 +206,7 @@ class CheckpointDownloader:
 
     def _read_disk(self, held: HeldCheckpoint) -> _Chunks:
         try:
-            yield from self._storage.read(held)
+            yield from self._store.read_checkpoint(held)
         except OSError as error:
             raise Unavailable(error.strerror) from None  # If it was damaged, it is now deleted.
 
@@ -256,9 +266,8 @@ def _create_directory(sandbox: Path, owner: Owner | None, directory: str) -> Non
             os.close(descriptor)
 
 
-def _finish_restore(sandbox: Path, directory: str, conflicts: Collection[str]) -> None:
-    """Record what a task starts with, and tell it about conflicts in its stderr."""
-    record_baseline(sandbox, directory, had_conflicts=bool(conflicts))
+def _report_conflicts(sandbox: Path, conflicts: Collection[str]) -> None:
+    """Tell a task about conflicts, in its stderr."""
     if not conflicts:
         return
     paths = printable(", ".join(sorted(conflicts)[:CONFLICTS_SHOWN]))

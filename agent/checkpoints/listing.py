@@ -11,7 +11,7 @@ import stat
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from trimast.agent.checkpoints.segments import NAME_BYTES, StillChanging
+from trimast.agent.packs.segments import NAME_BYTES, StillChanging
 from trimast.agent.sandbox.contents import walk_toward
 from trimast.agent.sandbox.fetcher.sandbox_tree import DEPTH_MAX
 from trimast.model.jobs.sandbox_paths import is_within
@@ -56,10 +56,6 @@ class Listing(NamedTuple):
     entries: dict[str, FileStatus]
     ctime_ns: int = 0
 
-    def name_segment(self, entry: FileStatus) -> bytes:
-        """Return a name for the contents of a file, which differs after any change of the file."""
-        return hashlib.sha256(os.fsencode(f"{self.sandbox}{entry}")).digest()[:NAME_BYTES]
-
     def open(self, path: str) -> int:
         """Open a regular file for reading. Raises StillChanging if it has been replaced."""
         root = os.open(self.sandbox, os.O_PATH | os.O_DIRECTORY)
@@ -78,6 +74,11 @@ class Listing(NamedTuple):
             os.close(file)
             raise
         return file
+
+
+def name_segment(sandbox: Path, entry: FileStatus) -> bytes:
+    """Return a name for the contents of a file, which differs after any change of the file."""
+    return hashlib.sha256(os.fsencode(f"{sandbox}{entry}")).digest()[:NAME_BYTES]
 
 
 def _check_file(info: os.stat_result, entry: FileStatus, owner_uid: int) -> None:
@@ -100,14 +101,14 @@ def list_directory(sandbox: Path, directory: str) -> Listing:
             if len(entries) >= ENTRIES_MAX:
                 message = f"it has more than {ENTRIES_MAX:,} files; put them into an archive"
                 raise TreeTooLarge(message)
-            entries[found.path.removeprefix(f"{directory}/")] = _describe(found, sandbox)
+            entries[found.path.removeprefix(f"{directory}/")] = describe_entry(found, sandbox)
     return Listing(sandbox, directory, entries, ctime_ns)
 
 
-def _describe(found: TreeEntry, sandbox: Path) -> FileStatus:
+def describe_entry(found: TreeEntry, sandbox: Path) -> FileStatus:
     # Otherwise a checkpoint that cannot be restored would replace one that can.
-    if found.path.count("/") >= DEPTH_MAX or len(os.fsencode(found.path)) > PATH_BYTES_MAX:
-        raise TreeTooLarge(f"a path has more than {DEPTH_MAX} parts or {PATH_BYTES_MAX} bytes")
+    if found.path.count("/") + 1 >= DEPTH_MAX or len(os.fsencode(found.path)) > PATH_BYTES_MAX:
+        raise TreeTooLarge(f"a path has more than {DEPTH_MAX - 1} parts or {PATH_BYTES_MAX} bytes")
     info = found.info
     link = _read_link(found, sandbox) if stat.S_ISLNK(info.st_mode) else b""
     return FileStatus(

@@ -1,7 +1,7 @@
 """Executes the core's checkpoint effects, and delays the exit of an agent with checkpoints."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -10,9 +10,8 @@ import structlog
 
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.checkpoints.archive import CheckpointLost
+from trimast.agent.checkpoints.builder import CheckpointBuilder
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
-from trimast.agent.checkpoints.retention import CheckpointRetention
-from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.checkpoints.uploads import CheckpointUploader
 from trimast.agent.core.effects import FetchCheckpoint, TakeCheckpoint
 from trimast.agent.core.events import CheckpointTaken
@@ -40,24 +39,25 @@ class CheckpointService:
     """The checkpoints of an agent.
 
     Args:
+        wait_for_handoff: Returns once no other agent is about to copy a checkpoint.
         stores: The agent's `result_stores`.
     """
 
     def __init__(
         self,
         state: AgentState,
-        storage: CheckpointStorage,
-        retention: CheckpointRetention,
+        builder: CheckpointBuilder,
+        wait_for_handoff: Callable[[], Awaitable[None]],
         *,
         access: AgentAccess,
         stores: tuple[str, ...],
         submit: Callable[[CheckpointTaken], None],
         send: Callable[[CheckpointCopied], None],
     ) -> None:
-        self.storage: Final = storage
-        self.retention: Final = retention
-        self.downloader: Final = CheckpointDownloader(storage, access.identity)
-        self._uploader = CheckpointUploader(storage, stores, access.find_login, self._is_late)
+        self.builder: Final = builder
+        self._wait_for_handoff = wait_for_handoff
+        self.downloader: Final = CheckpointDownloader(builder, access.identity)
+        self._uploader = CheckpointUploader(builder.store, stores, access.find_login, self._is_late)
         self._state = state
         self._submit = submit
         self._send = send
@@ -92,13 +92,13 @@ class CheckpointService:
     def call_after_handoff(self, exit_agent: Callable[[], None]) -> None:
         """Call a function once no checkpoint is leaving this machine, or the time is up."""
         left_ms = self._find_time_left_ms()
-        if left_ms is None or not self.storage.list_held():
+        if left_ms is None or not self.builder.store.list_checkpoints():
             exit_agent()
             return
 
         async def wait_and_exit() -> None:
             try:
-                await asyncio.wait_for(self.retention.wait_for_handoff(), left_ms / 1000)
+                await asyncio.wait_for(self._wait_for_handoff(), left_ms / 1000)
             except TimeoutError:
                 log.error("checkpoints_left_behind", remedy="start this agent, and drain it")
             exit_agent()
@@ -113,7 +113,7 @@ class CheckpointService:
         self, order: TakeCheckpoint, sandbox: Path, bytes_max: int | None
     ) -> TakenCheckpoint:
         stop = StopFlag()
-        work = partial(self.storage.take, sandbox, order.plan, stop, bytes_max, order.full_disk)
+        work = partial(self.builder.take, sandbox, order.plan, stop, bytes_max, order.full_disk)
         try:
             held = await run_stoppable(self._threads, stop, work)
         except OSError as error:
@@ -127,7 +127,8 @@ class CheckpointService:
 
     async def _copy(self, order: CopyCheckpoint) -> CopyOutcome:
         try:
-            await self.downloader.copy(order.source, order.owner, _COPY_WAIT)
+            async with self.builder.store.lock(order.source.id):
+                await self.downloader.copy(order.source, order.owner, _COPY_WAIT)
         except FetchFailed as error:
             log.warning("checkpoint_not_copied", job=order.source.id.job, error=str(error))
             if isinstance(error, CheckpointLost):

@@ -7,7 +7,6 @@ log may have grown: its beginning is read before and after the moment, and must 
 Whatever contradicts this raises StillChanging. See docs/decisions/0152-checkpoints.md.
 """
 
-import fcntl
 import hashlib
 import os
 import time
@@ -19,8 +18,8 @@ from tempfile import TemporaryDirectory
 from typing import IO, Final
 
 from trimast.agent.checkpoints.archive import Baseline, pack
-from trimast.agent.checkpoints.listing import FileStatus, Listing, list_directory
-from trimast.agent.checkpoints.segments import (
+from trimast.agent.checkpoints.listing import FileStatus, Listing, list_directory, name_segment
+from trimast.agent.packs.segments import (
     COPIED_BYTES_MAX,
     NAME_BYTES,
     Segment,
@@ -28,7 +27,7 @@ from trimast.agent.checkpoints.segments import (
     StillChanging,
     read_prefix,
 )
-from trimast.agent.sandbox.fetcher.transfer import StopFlag
+from trimast.agent.sandbox.fetcher.transfer import StopFlag, try_clone
 
 PINNED_MAX: Final = 128
 """How many of the newest files, and how many logs, are kept open. They may be deleted meanwhile."""
@@ -40,7 +39,6 @@ QUIET_GROWTH_BYTES: Final = 1 << 20
 _TICK_S: Final = 0.02
 _COARSE_TICK_S: Final = 2.02
 """Changes within one tick get the same time. Some file systems have only whole or even seconds."""
-_FICLONE: Final = 0x40049409
 
 
 class DirectoryWatch:
@@ -214,7 +212,7 @@ class Snapshot:
         entry = self.listing.entries[path]
         if path in self._logs:
             return Segment(self._logs[path].digest.digest()[:NAME_BYTES], entry.size_bytes)
-        return Segment(self.listing.name_segment(entry), entry.size_bytes)
+        return Segment(name_segment(self.listing.sandbox, entry), entry.size_bytes)
 
     def _stage(
         self, path: str, staging: Path, archive: SegmentWriter, known: Mapping[bytes, Path]
@@ -248,7 +246,7 @@ class Snapshot:
             is_large = entry.size_bytes > COPIED_BYTES_MAX
             if is_large:
                 os.fdatasync(file)  # A write to a mapped page sets the time only if that is clean.
-            if not (is_large and _clone(file, target.fileno())):
+            if not (is_large and try_clone(file, target.fileno())):
                 for chunk in read_prefix(file, entry.size_bytes):
                     self._stop.check()
                     _check_same(file, entry)
@@ -269,15 +267,6 @@ class Snapshot:
 
 def _rank(entry: FileStatus, is_log: bool) -> tuple[bool, bool, int]:
     return entry.size_bytes > COPIED_BYTES_MAX, not is_log, -entry.ctime_ns
-
-
-def _clone(file: int, target: int) -> bool:
-    """Let two files share their blocks until one changes, if the file system can do that."""
-    try:
-        fcntl.ioctl(target, _FICLONE, file)
-    except OSError:
-        return False
-    return True
 
 
 def _check_same(file: int, entry: FileStatus) -> None:

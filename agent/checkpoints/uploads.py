@@ -16,7 +16,8 @@ import structlog
 from msgspec import Struct, field
 
 from trimast.agent.checkpoints.archive import OBJECT_NAME
-from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
+from trimast.agent.packs.segments import HeldCheckpoint
+from trimast.agent.packs.store import PackStore
 from trimast.agent.results.access import find_destination
 from trimast.agent.results.directory import DirectoryWriter
 from trimast.agent.results.uploader import CHECK_INTERVAL_S, DaemonThreads
@@ -52,12 +53,12 @@ class CheckpointUploader:
 
     def __init__(
         self,
-        storage: CheckpointStorage,
+        packs: PackStore,
         stores: Sequence[str],
         find_login: Callable[[str], str],
         must_give_up: Callable[[], bool],
     ) -> None:
-        self._storage = storage
+        self._packs = packs
         self._stores = stores
         self._find_login = find_login
         self._must_give_up = must_give_up
@@ -110,7 +111,7 @@ class CheckpointUploader:
             directory.sync()
 
     def _read(self, upload: _Upload) -> Iterator[bytes]:
-        for chunk in self._storage.read(upload.held):
+        for chunk in self._packs.read_checkpoint(upload.held):
             upload.stop.check()
             upload.progress_s = time.monotonic()
             yield chunk

@@ -14,7 +14,8 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.tasks.task import OverDisk, Phase
 from trimast.agent.disk import policy
-from trimast.agent.disk.finished import SHELVED_MAX, FinishedSandbox, FinishedSandboxes
+from trimast.agent.disk.collector import Bundle, Collector
+from trimast.agent.disk.finished import FinishedSandbox, FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED, read_disk
 from trimast.agent.disk.jobs import Job
 from trimast.agent.disk.policy import (
@@ -23,6 +24,7 @@ from trimast.agent.disk.policy import (
     FileGroup,
     Kind,
     Limits,
+    Reason,
     Refuse,
     Stop,
     StopCause,
@@ -63,9 +65,7 @@ class _Decision(NamedTuple):
     Attributes:
         doubtful: The jobs about which the leader must be asked before the actions are taken.
         totals, unfetched: The space of each user, and the part that only they can release.
-        lacking: The space that the disk lacks even after the deletions.
         copy_floor: The free space that copies from other agents must leave.
-        surplus: The sandboxes that belong on the shelf.
     """
 
     free: Size
@@ -75,9 +75,7 @@ class _Decision(NamedTuple):
     totals: dict[str, Size]
     group_count: int
     unfetched: dict[str, Size]
-    lacking: Size
     copy_floor: Size
-    surplus: list[FinishedSandbox]
 
 
 class DiskController:
@@ -95,6 +93,7 @@ class DiskController:
         work_dir: Path,
         sources: Sources,
         finished: FinishedSandboxes,
+        collector: Collector,
         submit: Callable[[ev.DiskExceeded], None],
         *,
         limits: Limits,
@@ -107,6 +106,7 @@ class DiskController:
         self._work_dir = work_dir
         self._sources = sources
         self._finished = finished
+        self._collector = collector
         self._submit = submit
         self._limits = limits
         self._every_ms = every_ms
@@ -121,8 +121,7 @@ class DiskController:
         """The free space when the disk last had room, less the growth of tasks stopped since."""
         self._has_quotas = False
         self._copy_floor = limits.reserve.plus(limits.reserve, 3)
-        self._turn = asyncio.Lock()
-        """Held during a round, whose groups must stay valid until it has acted."""
+        self._clear_ms = 0
         self._kernel_counts: dict[str, Size] = {}
         self._refusals: dict[str, str] = {}
         """Why the tasks of a user are refused. Worker threads read it."""
@@ -156,15 +155,6 @@ class DiskController:
         free, _capacity = self._disk(self._work_dir)
         return free.minus(self._copy_floor)
 
-    async def discard(self, sandbox: Path) -> None:
-        """Delete a damaged sandbox that a copy is about to replace."""
-        async with self._turn:
-            await self._take_released()
-            await self._finished.discard(sandbox)
-
-    async def keep_shelf(self) -> None:
-        await self._finished.shelf.run(self._limits)
-
     def wake(self) -> None:
         """End the long pause of an idle agent, because tasks are about to start."""
         self._wakeup.set()
@@ -191,10 +181,11 @@ class DiskController:
             self._wakeup.clear()
             free, _capacity = await asyncio.to_thread(self._disk, self._work_dir)
             if monotonic_ms() >= self._due_ms or self._has_changed(free):
-                async with self._turn:
-                    await self.run_round()
+                await self.run_round()
             else:
                 await self._take_released()
+                if monotonic_ms() >= self._clear_ms:
+                    self._clear_sealed()
             if monotonic_ms() >= save_clock_ms:
                 save_clock_ms = monotonic_ms() + CLOCK_SAVED_MS
                 await asyncio.to_thread(self._sources.sandboxes.save_clock)
@@ -216,7 +207,6 @@ class DiskController:
         else:
             decision = await self._decide()
         deletions = await self._act(decision)
-        await self._finished.shelve(decision.surplus)
         has_become_short = decision.is_short and not self._is_short
         self._is_short = decision.is_short
         if not decision.is_short or self._baseline_free is None:
@@ -226,7 +216,7 @@ class DiskController:
         has_more = deletions and (decision.is_short or len(deletions) == policy.BATCH_MAX)
         if has_become_short or has_more:
             pause_ms = int(POLL_S * 1000)
-        elif not decision.is_short and len(decision.surplus) < SHELVED_MAX:
+        elif not decision.is_short:
             pause_ms = max(pause_ms, decision.group_count * MS_PER_GROUP)
         self._due_ms = monotonic_ms() + min(pause_ms, self._every_ms)
         self._rounds.inc()
@@ -235,6 +225,7 @@ class DiskController:
     def close(self) -> None:
         self._usage.close()
         self._finished.close()
+        self._collector.close()
 
     def _has_changed(self, free: Size) -> bool:
         """Return whether the free space has changed so much that the last walks are outdated."""
@@ -244,7 +235,12 @@ class DiskController:
             for amount, walked, reserve in amounts
         )
 
+    def _clear_sealed(self) -> list[asyncio.Task[None]]:
+        self._clear_ms = monotonic_ms() + ROUND_MS  # So many sandboxes share one deletion.
+        return self._finished.clear_sealed()
+
     async def _take_released(self) -> list[asyncio.Task[None]]:
+        self._collector.take_published()
         return await self._finished.take_released(lambda path: self._usage.trees[path].local_size)
 
     async def _measure(self) -> None:
@@ -253,6 +249,7 @@ class DiskController:
         if is_urgent:
             self._walked_free = free
         work = await self._take_released()
+        work += self._clear_sealed()
         work += await self._usage.measure(is_urgent=is_urgent)
         await _wait_briefly(work)
         if self._has_quotas and self._limits.reserve.bytes:
@@ -264,14 +261,15 @@ class DiskController:
     async def _decide(self) -> _Decision:
         await self._take_released()  # Otherwise a task that has just exited would be in no group.
         groups = self._usage.list_groups() + self._finished.list_trash()
-        groups += self._finished.shelf.list_groups()
-        is_complete = self._usage.trees.is_complete and self._finished.is_complete
+        parts = (self._usage.trees, self._finished, self._collector)
+        is_complete = all(part.is_complete for part in parts)
         return await asyncio.to_thread(self._apply_policy, groups, is_complete=is_complete)
 
     def _apply_policy(self, groups: list[FileGroup], *, is_complete: bool) -> _Decision:
-        """Add the finished sandboxes, and apply the policy. This is slow, and runs in a thread."""
+        """Add sandboxes and packs, and apply the policy. This is slow, and runs in a thread."""
         now_ms = monotonic_ms()
         groups += self._finished.list_groups(now_ms)
+        groups += self._collector.list_groups(now_ms)
         if not is_complete:  # After a restart, the largest user is not known yet.
             groups = [_pin(group) for group in groups]
         totals = sum_by_user((group.owner, group.size) for group in groups)
@@ -285,13 +283,9 @@ class DiskController:
         lost = (self._baseline_free or free).minus(free)
         actions = policy.decide(free, groups, limits, lost)
         is_short = policy.is_short(free, groups, limits)
-        jobs = {self._finished.find_job(act.group) for act in actions if isinstance(act, Delete)}
+        jobs = {_find_job(action) for action in actions if isinstance(action, Delete)}
         if is_short or policy.has_surplus(groups, limits):
             jobs.update(self._finished.jobs.list_protected(now_ms, is_urgent=is_short))
-        # If the operator's count applies to them too, they stay where that is enforced.
-        surplus = [] if limits.counts_unfetched else self._finished.list_surplus()
-        jobs.update(sandbox.job for sandbox in surplus)
-        released = self._finished.shelf.released_size
         return _Decision(
             free=free,
             actions=actions,
@@ -302,9 +296,7 @@ class DiskController:
             unfetched=sum_by_user(
                 (group.owner, group.size) for group in groups if group.is_unfetched
             ),
-            lacking=policy.find_lacking(free, groups, limits, actions),
-            copy_floor=policy.find_copy_floor(free, groups, limits, released),
-            surplus=surplus,
+            copy_floor=policy.find_copy_floor(free, groups, limits),
         )
 
     async def _act(self, decision: _Decision) -> list[Delete]:
@@ -322,13 +314,12 @@ class DiskController:
                 case Delete():
                     deletions.append(action)
         now_ms = monotonic_ms()
-        deletions = [item for item in deletions if self._finished.is_justified(item, now_ms)]
+        deletions = [item for item in deletions if _is_justified(item, now_ms)]
         for user in refusals.keys() - self._refusals.keys():
             log.warning("disk_share_exceeded", user=user, reason=refusals[user])
         # A user who was refused must not stay so for a cache that no task uses anymore.
         urgent_users = self._refusals.keys() - self._usage.list_running_users()
         self._refusals = refusals
-        self._finished.shelf.shortage = decision.lacking
         self._copy_floor = decision.copy_floor
         self.report = self._make_report(decision)
         is_full = any(self._limits.reserve.minus(decision.free))
@@ -338,6 +329,7 @@ class DiskController:
             self._inputs.interrupt_all()
         work = self._usage.shrink(deletions, urgent_users)
         work += await self._finished.delete(deletions)
+        work += await self._collector.delete(deletions)
         await _wait_briefly(work)
         if not self._finished.deletions.is_saved:  # The disk may have had no room for the reasons.
             await asyncio.to_thread(self._finished.deletions.save)
@@ -386,6 +378,27 @@ class DiskController:
 async def _wait_briefly(work: Sequence[asyncio.Task[None]]) -> None:
     if work:
         await asyncio.wait(work, timeout=WORK_WAIT_S)
+
+
+def _find_job(deletion: Delete) -> Job | None:
+    """Return the job whose state a deletion depends on, if any."""
+    group = deletion.group
+    if deletion.reason is Reason.YIELD or group.kind not in (Kind.STORED, Kind.RESULT):
+        return None
+    assert isinstance(group.key, FinishedSandbox | Bundle)
+    return group.key.job
+
+
+def _is_justified(deletion: Delete, now_ms: int) -> bool:
+    """Return whether to delete. Only a lack of space justifies acting without the leader."""
+    job = _find_job(deletion)
+    if job is None:
+        return True
+    group = deletion.group
+    assert isinstance(group.key, FinishedSandbox | Bundle)
+    if (group.key.is_needed, group.key.is_unfetched) != (group.is_needed, group.is_unfetched):
+        return False  # A late response has arrived since the decision.
+    return deletion.reason in (Reason.DISK, Reason.DISK_FULL) or job.is_confirmed(now_ms)
 
 
 def _pin(group: FileGroup) -> FileGroup:

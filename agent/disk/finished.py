@@ -1,15 +1,17 @@
 """Garbage collection of finished sandboxes.
 
 A sandbox is released when the masters know that its task has terminated, and so only after its
-results were uploaded. Users choose how long work on their sandboxes takes, so each has a share of
-the threads, and no round depends on the end of that work.
+results were uploaded. Once it is also sealed, only its scratch files stay. Users choose how long
+work on their sandboxes takes, so each has a share of the threads, and no round depends on the end
+of that work.
 """
 
 import asyncio
 from collections import Counter as Tally
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -20,12 +22,11 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from trimast.agent.disk.deletions import DeletionRecord
 from trimast.agent.disk.jobs import READ_GRACE_MS, FindRunning, Job, Jobs
 from trimast.agent.disk.policy import BATCH_MAX, Delete, FileGroup, Kind, Reason
-from trimast.agent.disk.shelf_keeper import ShelfKeeper
+from trimast.agent.packs.sealer import Sealer
 from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.contents import Sidecar, Size, sum_sizes
-from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
-from trimast.agent.sandbox.shelf import Addition, Section
-from trimast.agent.sandbox.trash import empty_trash, move_to_trash, remove_trees
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord, Stage
+from trimast.agent.sandbox.trash import empty_trash, move_to_trash
 from trimast.auth.principal import current_user, working_for
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.process.fair_threads import FairThreads
@@ -34,13 +35,12 @@ from trimast.process.tree_walk import TreeTooLarge
 
 log = structlog.get_logger()
 
-UNFETCHED_MAX: Final = 2_000
-"""Beyond this number, the oldest unfetched results move to the shelf."""
-SHELVED_MAX: Final = 5_000
-"""The most sandboxes that one round moves there."""
 BACKLOG_MAX: Final = 32
 """A user's tasks start more slowly while more copies of input or batches wait to be deleted."""
+CLEARED_MAX: Final = 5_000
+"""The most sandboxes that one call of `clear_sealed` examines."""
 _VISITS_PER_CALL: Final = 32
+_INPUT_VISITS: Final = (Kind.INPUT, Kind.STORED)
 
 
 class FinishedSandbox(Struct, eq=False):
@@ -51,7 +51,7 @@ class FinishedSandbox(Struct, eq=False):
         size: Until the sandbox is measured, that of the last walk while its task ran.
         scratch: The part of the size that is input or scratch.
         visit: The work that is due or in progress: INPUT or SCRATCH to delete that and to measure
-            the sandbox, RESULT only to measure it.
+            the sandbox, STORED to delete what a pack has and to measure it, RESULT only to measure.
     """
 
     record: SandboxRecord
@@ -65,14 +65,16 @@ class FinishedSandbox(Struct, eq=False):
     def is_needed(self) -> bool:
         """See `FileGroup`. An attempt that was stopped for its files must not block its retry."""
         is_unfinished = self.job is not None and self.job.is_unfinished
-        return is_unfinished and not self.record.has_partial_files
+        is_garbage = self.record.has_partial_files or self.record.stage is Stage.SEALED
+        return is_unfinished and not is_garbage
 
     @property
     def is_unfetched(self) -> bool:
         """See `FileGroup`. What an attempt without success has written is a log."""
         if self.job is None or self.record.has_failed or self.record.has_partial_files:
             return False
-        return self.job.is_unfetched and _classify(self) is Kind.RESULT
+        is_unsealed = self.record.stage is not Stage.SEALED
+        return self.job.is_unfetched and is_unsealed and _classify(self) is Kind.RESULT
 
 
 class _Backlog(Struct):
@@ -88,13 +90,19 @@ class FinishedSandboxes:
     """The released sandboxes. Each is measured once, and again after the agent has changed it."""
 
     def __init__(
-        self, sandboxes: Sandboxes, find_running: FindRunning, registry: CollectorRegistry
+        self,
+        sandboxes: Sandboxes,
+        sealer: Sealer,
+        find_running: FindRunning,
+        registry: CollectorRegistry,
     ) -> None:
+        self._sealer = sealer
         self._sandboxes = sandboxes
         self.jobs: Final = Jobs(find_running)
         self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
-        self.shelf: Final = ShelfKeeper(sandboxes, find_running, self.deletions)
         self._finished: dict[SandboxRecord, FinishedSandbox] = {}
+        self._awaiting_seal: dict[FinishedSandbox, bool] = {}
+        """Whether each has been left for so long that it was measured like any other."""
         self._backlogs: dict[str, _Backlog] = {}
         self._unknown: set[FinishedSandbox] = set()
         """The sandboxes from before the agent's start that have yet to be measured."""
@@ -102,15 +110,15 @@ class FinishedSandboxes:
         self._delete_threads = FairThreads("delete", 2, current_user=current_user)
         self._deleted = Counter(
             "trimast_agent_sandboxes_deleted_total",
-            "Deleted sandboxes, by reason. With disk_full, an unfinished job has lost logs.",
+            "Deleted sandboxes and packs, by reason. With disk_full, a running job has lost logs.",
             ["reason"],
             registry=registry,
         )
-        for reason in Reason:
+        for reason in set(Reason) - {Reason.YIELD}:
             self._deleted.labels(reason)
         Gauge(
             "trimast_agent_sandboxes_kept",
-            "Sandboxes of terminated tasks. Unfetched results may exceed sandboxes_max.",
+            "Sandboxes of terminated tasks. Those of jobs stay only if they have scratch files.",
             registry=registry,
         ).set_function(lambda: len(self._finished))
         Gauge(
@@ -136,92 +144,48 @@ class FinishedSandboxes:
             job = None
             if record.key.framework_id == JOBS:
                 name = InstanceId.parse(record.key.task_id).job
-                job = self.jobs.add_sandbox(record.owner, name, record.fence)
+                job = self.jobs.add_user(record.owner, name, record.fence)
             sandbox = FinishedSandbox(record, job, estimate(record.path))
-            # Frameworks expect to find fetched files, so theirs stay while there is room.
-            visit = Kind.INPUT if record.has_input and job else Kind.RESULT
-            started += self._schedule(sandbox, visit)
             self._finished[record] = sandbox
-            if record.is_recovered:
-                self._unknown.add(sandbox)
+            if record.stage is Stage.OPEN and not record.has_partial_files:
+                self._sealer.seal_soon(record)
+                self._awaiting_seal[sandbox] = False
+            elif record.stage is Stage.SEALED:
+                self._awaiting_seal[sandbox] = False
+            else:
+                started += self._schedule(sandbox, _choose_first_visit(sandbox))
+                if record.is_recovered:
+                    self._unknown.add(sandbox)
             if number % BATCH_MAX == 0:
                 await asyncio.sleep(0)
         return started
 
-    def measure_again(self, path: Path) -> None:
-        """Update the size of a released sandbox that has changed."""
-        record = self._sandboxes.find_record(path)
-        if record in self._finished and self._finished[record].visit is None:
-            self._schedule(self._finished[record], Kind.RESULT)
-
-    async def discard(self, path: Path) -> None:
-        """Delete a damaged sandbox that a copy is about to replace."""
-        record = self._sandboxes.find_record(path)
-        if record is None:
-            await asyncio.to_thread(
-                remove_trees, [str(path), *(f"{path}{sidecar}" for sidecar in Sidecar)]
-            )
-        elif record in self._finished:
-            sandbox = self._finished[record]
-            self._drop(sandbox)
-            self._sandboxes.forget(record)
-            await self._start_removal(record.owner, [sandbox])
-
-    def list_surplus(self) -> list[FinishedSandbox]:
-        """Return the oldest unfetched sandboxes beyond `UNFETCHED_MAX`. Any thread may call it."""
-        if len(self._finished) <= UNFETCHED_MAX:
-            return []
-        unfetched = [sandbox for sandbox in list(self._finished.values()) if sandbox.is_unfetched]
-        return unfetched[:-UNFETCHED_MAX][:SHELVED_MAX]
-
-    async def shelve(self, surplus: Iterable[FinishedSandbox]) -> None:
-        """Move sandboxes to the shelf, if the leader has said where they belong."""
-        sections: dict[Section, list[FinishedSandbox]] = {}
-        for sandbox in surplus:
-            job = sandbox.job
-            is_ready = sandbox.is_unfetched and sandbox.visit is None
-            if job is not None and job.index is not None and is_ready:
-                index = job.index if job.index < sandbox.record.fence else 0
-                sections.setdefault(Section(job.name, index), []).append(sandbox)
-        async with AsyncExitStack() as locks:
-            for section in list(sections):
-                if self.shelf.lock(section).locked():
-                    del sections[section]
-                else:
-                    await locks.enter_async_context(self.shelf.lock(section))
-            if sections:
-                for sandbox in await asyncio.to_thread(self._move_to_shelf, sections):
-                    self._drop(sandbox)
-
-    def _move_to_shelf(
-        self, sections: dict[Section, list[FinishedSandbox]]
-    ) -> list[FinishedSandbox]:
-        all_moved: list[FinishedSandbox] = []
-        for section, sandboxes in sections.items():
-            fence = max(sandbox.record.fence for sandbox in sandboxes)
-            try:
-                self._sandboxes.shelf.create(section)
-                self._sandboxes.shelf.raise_highest_fence(fence)
-            except OSError:  # The disk is full.
-                break
-            # On the shelf, a sandbox without a checksum is taken for a copy.
-            recorded = (
-                sandbox for sandbox in sandboxes if contents.read_checksum(sandbox.record.path)
-            )
-            moved = [
-                sandbox for sandbox in recorded if self._sandboxes.shelve(sandbox.record, section)
-            ]
-            if moved:
-                size = sum_sizes(sandbox.size for sandbox in moved)
-                scratch = sum_sizes(sandbox.scratch for sandbox in moved)
-                owner = moved[-1].record.owner
-                self.shelf.add(section, Addition(owner, fence, len(moved), size, scratch))
-            all_moved += moved
-        return all_moved
+    def clear_sealed(self) -> list[asyncio.Task[None]]:
+        """Start to delete what packs have from the released sandboxes, and return that work."""
+        started: list[asyncio.Task[None]] = []
+        empty: dict[str, list[FinishedSandbox]] = {}
+        for sandbox, is_measured in list(islice(self._awaiting_seal.items(), CLEARED_MAX)):
+            record = sandbox.record
+            del self._awaiting_seal[sandbox]
+            if record.is_forgotten:
+                continue
+            # The stage comes first: a reader that arrives after this check takes the pack.
+            if record.stage is not Stage.SEALED or record.reader_count or sandbox.visit is not None:
+                if not is_measured and self._sealer.has_failed(record):
+                    started += self._schedule(sandbox, _choose_first_visit(sandbox))
+                    is_measured = True
+                self._awaiting_seal[sandbox] = is_measured
+            elif record.has_scratch:
+                started += self._schedule(sandbox, Kind.STORED)
+            else:
+                self._drop(sandbox)
+                self._sandboxes.forget(record)
+                empty.setdefault(record.owner, []).append(sandbox)
+        return started + [self._start_removal(owner, owned) for owner, owned in empty.items()]
 
     def _drop(self, sandbox: FinishedSandbox) -> None:
         if self._finished.pop(sandbox.record, None) is not None and sandbox.job is not None:
-            self.jobs.remove_sandbox(sandbox.job)
+            self.jobs.remove_user(sandbox.job)
 
     def list_trash(self) -> list[FileGroup]:
         """Return a group for the unfinished deletions of each user."""
@@ -241,14 +205,18 @@ class FinishedSandboxes:
                 kind = Kind.INPUT if record.has_input else Kind.SCRATCH
                 if visit is not None:
                     kind = Kind.TRASH
-                yield FileGroup(record, record.owner, kind, scratch, age_ms=age_ms)
+                yield FileGroup(sandbox, record.owner, kind, scratch, age_ms=age_ms)
             is_recent = False
             if sandbox.job is not None:
                 is_recent = min(age_ms, now_ms - sandbox.job.seen_unfinished_ms) < READ_GRACE_MS
+            is_busy = visit is not None or self._awaiting_seal.get(sandbox) is False
+            kind = Kind.PINNED if is_busy else _classify(sandbox)
+            if is_busy and record.stage is Stage.SEALED:
+                kind = Kind.TRASH
             yield FileGroup(
-                key=record,
+                key=sandbox,
                 owner=record.owner,
-                kind=_classify(sandbox) if visit is None else Kind.PINNED,
+                kind=kind,
                 size=sandbox.size.minus(scratch) if any(scratch) else sandbox.size,
                 age_ms=age_ms,
                 is_needed=sandbox.is_needed,
@@ -256,32 +224,17 @@ class FinishedSandboxes:
                 is_recent=is_recent,
             )
 
-    def find_job(self, group: FileGroup) -> Job | None:
-        """Return the job whose results a group has, if any."""
-        if group.kind not in (Kind.STORED, Kind.RESULT):
-            return None
-        return self._find(group).job
-
-    def is_justified(self, deletion: Delete, now_ms: int) -> bool:
-        """Return whether to delete. Only a lack of space justifies acting without the leader."""
-        job = self.find_job(deletion.group)
-        if job is None:
-            return True
-        group = deletion.group
-        sandbox = self._find(group)
-        if (sandbox.is_needed, sandbox.is_unfetched) != (group.is_needed, group.is_unfetched):
-            return False  # A late response has arrived since the decision.
-        return deletion.reason in (Reason.DISK, Reason.DISK_FULL) or job.is_confirmed(now_ms)
-
     async def delete(self, deletions: Iterable[Delete]) -> list[asyncio.Task[None]]:
         """Start to delete sandboxes, or their input or scratch, and return that work."""
         victims: dict[FinishedSandbox, Reason] = {}
         pruned: dict[FinishedSandbox, Kind] = {}
         for group, reason, _amount in deletions:
+            if not isinstance(group.key, FinishedSandbox) or group.key.record.is_forgotten:
+                continue
             if group.kind in (Kind.STORED, Kind.RESULT):
-                victims[self._find(group)] = reason
-            elif group.kind in (Kind.INPUT, Kind.SCRATCH):
-                pruned[self._find(group)] = group.kind
+                victims[group.key] = reason
+            else:
+                pruned[group.key] = group.kind
         started: list[asyncio.Task[None]] = []
         for sandbox, kind in pruned.items():
             if sandbox not in victims and sandbox.visit is None:
@@ -300,18 +253,15 @@ class FinishedSandboxes:
                 if task is not None:
                     task.cancel()
 
-    def _find(self, group: FileGroup) -> FinishedSandbox:
-        assert isinstance(group.key, SandboxRecord)
-        return self._finished[group.key]
-
     async def _delete_whole(
         self, victims: dict[FinishedSandbox, Reason]
     ) -> list[asyncio.Task[None]]:
         """Delete sandboxes. Readers cannot find them from before their first file is deleted."""
-        self._report(victims)
+        for reason, count in Tally(victims.values()).items():
+            self.count_deleted(reason, count)
         by_owner: dict[str, list[FinishedSandbox]] = {}
         for sandbox, reason in victims.items():
-            if sandbox.job is not None:
+            if sandbox.job is not None and sandbox.record.stage is not Stage.SEALED:
                 self.deletions.add(sandbox.job.name, sandbox.record.fence, reason)
             self._drop(sandbox)
             self._sandboxes.forget(sandbox.record)
@@ -319,10 +269,9 @@ class FinishedSandboxes:
         await asyncio.to_thread(self.deletions.save)
         return [self._start_removal(owner, owned) for owner, owned in by_owner.items()]
 
-    def _report(self, victims: dict[FinishedSandbox, Reason]) -> None:
-        for reason, count in Tally(victims.values()).items():
-            self._deleted.labels(reason).inc(count)
-            log.info("sandboxes_deleted", count=count, reason=str(reason))
+    def count_deleted(self, reason: Reason, count: int) -> None:
+        self._deleted.labels(reason).inc(count)
+        log.info("sandboxes_deleted", count=count, reason=str(reason))
 
     def _start_removal(self, owner: str, owned: Sequence[FinishedSandbox]) -> asyncio.Task[None]:
         def remove() -> None:
@@ -354,7 +303,7 @@ class FinishedSandboxes:
             backlog.visits.append(sandbox)
         else:
             backlog.visits.appendleft(sandbox)  # What frees space comes first.
-            backlog.input_count += visit is Kind.INPUT
+            backlog.input_count += visit in _INPUT_VISITS
         self._review_backlog(user)
         if backlog.visitor is not None:
             return []
@@ -366,7 +315,7 @@ class FinishedSandboxes:
         while backlog.visits:
             count = min(_VISITS_PER_CALL, len(backlog.visits))
             batch = [backlog.visits.popleft() for _ in range(count)]
-            backlog.input_count -= sum(sandbox.visit is Kind.INPUT for sandbox in batch)
+            backlog.input_count -= sum(sandbox.visit in _INPUT_VISITS for sandbox in batch)
             await self._visit_threads.run(_visit_each, batch)
             self._unknown.difference_update(batch)
             self._review_backlog(user)
@@ -383,9 +332,16 @@ class FinishedSandboxes:
             del self._backlogs[user]
 
 
+def _choose_first_visit(sandbox: FinishedSandbox) -> Kind:
+    # Frameworks expect to find fetched files, so theirs stay while there is room.
+    if sandbox.record.has_input and sandbox.job is not None:
+        return Kind.INPUT
+    return Kind.RESULT
+
+
 def _classify(sandbox: FinishedSandbox) -> Kind:
     # No reader can list the results of a sandbox that is too large to be measured.
-    if sandbox.record.is_stored or sandbox.is_too_large:
+    if sandbox.record.is_stored or sandbox.is_too_large or sandbox.record.stage is Stage.SEALED:
         return Kind.STORED
     return Kind.RESULT
 
@@ -410,6 +366,9 @@ def _prune(sandbox: FinishedSandbox) -> None:
         if sandbox.visit is Kind.INPUT:
             record.has_input = False
             contents.delete_input(record.path)
+        elif sandbox.visit is Kind.STORED:
+            record.has_input = False
+            contents.delete_sealed(record.path)
         elif sandbox.visit is Kind.SCRATCH:
             contents.delete_scratch(record.path)
     except OSError as error:

@@ -30,7 +30,6 @@ class JobNeed(NamedTuple):
 
     is_unfinished: bool
     is_unfetched: bool
-    job_index: int | None = None
 
 
 FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[JobNeed] | None]]
@@ -38,14 +37,13 @@ FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[JobNe
 
 
 class Job(Struct, eq=False):
-    """A job that has finished sandboxes on this agent.
+    """A job that has finished sandboxes or packs on this agent.
 
     Attributes:
-        fence: The highest fence among those sandboxes.
+        fence: The highest fence among those.
+        user_count: The number of sandboxes and bundles that refer to this.
         is_unfinished: Whether the job or one that reads it is unfinished, as far as is known.
         is_unfetched: Whether the leader has yet to release the results of its successful attempts.
-        index: The log index of the job that has this name now, or 0 if there is none. It is None
-            until a leader has said so, which also permits the use of the shelf.
         asked_ms: When the leader last said so.
         seen_unfinished_ms: When the leader last said that it is unfinished.
     """
@@ -53,10 +51,9 @@ class Job(Struct, eq=False):
     owner: str
     name: JobName
     fence: int = 0
-    sandbox_count: int = 0
+    user_count: int = 0
     is_unfinished: bool = True
     is_unfetched: bool = True
-    index: int | None = None
     asked_ms: int = _NEVER_MS
     seen_unfinished_ms: int = _NEVER_MS
 
@@ -72,18 +69,18 @@ class Jobs:
         self._jobs: dict[tuple[str, JobName, int], Job] = {}
         self._request: asyncio.Task[bool] | None = None
 
-    def add_sandbox(self, owner: str, name: JobName, fence: int) -> Job:
+    def add_user(self, owner: str, name: JobName, fence: int) -> Job:
         job = self._jobs.setdefault((owner, name, fence // FENCES_PER_JOB), Job(owner, name))
-        job.sandbox_count += 1
+        job.user_count += 1
         job.fence = max(job.fence, fence)
         if not job.is_unfinished:  # It has been retried, or its name has been used again.
             job.is_unfinished = job.is_unfetched = True
             job.asked_ms = _NEVER_MS
         return job
 
-    def remove_sandbox(self, job: Job) -> None:
-        job.sandbox_count -= 1
-        if not job.sandbox_count:
+    def remove_user(self, job: Job) -> None:
+        job.user_count -= 1
+        if not job.user_count:
             del self._jobs[job.owner, job.name, job.fence // FENCES_PER_JOB]
 
     def list_protected(self, now_ms: int, *, is_urgent: bool) -> list[Job]:
@@ -117,7 +114,6 @@ class Jobs:
                 break
             now_ms = monotonic_ms()
             for job, (_, fence), need in zip(batch, launches, states, strict=True):
-                job.index = need.job_index
                 if job.fence != fence:
                     continue  # The response says nothing about its newest sandbox.
                 state = (need.is_unfinished, need.is_unfetched)

@@ -38,9 +38,9 @@ class Kind(IntEnum):
     SCRATCH = auto()
     CACHE = auto()
     STORED = auto()
-    """A finished sandbox that no reader needs, since a result store has its results."""
+    """Packs that no reader needs, since a result store has their files."""
     RESULT = auto()
-    """Any other finished sandbox."""
+    """Other packs, or a finished sandbox."""
     TASK = auto()
     """The files of a task or an executor that has not been released."""
     PINNED = auto()
@@ -57,6 +57,8 @@ class Reason(StrEnum):
     DISK = "disk"
     DISK_FULL = "disk_full"
     """It is a failed attempt of an unfinished job, but nothing else could be deleted."""
+    YIELD = "yield"
+    """It is a second copy, which the leader must let go first."""
 
 
 class FileGroup(NamedTuple):
@@ -74,6 +76,7 @@ class FileGroup(NamedTuple):
         is_unfetched: Whether it has results that the leader has not released. They are never
             deleted for space.
         is_recent: Whether that job has only just finished, so that its owner is about to read it.
+        is_spare: Whether it is a second copy, which the leader may let go.
     """
 
     key: Hashable
@@ -89,6 +92,7 @@ class FileGroup(NamedTuple):
     shared_growth: Size = Size()
     is_unfetched: bool = False
     grown: Size = Size()
+    is_spare: bool = False
 
 
 class Limits(Struct, frozen=True):
@@ -112,7 +116,7 @@ class Limits(Struct, frozen=True):
 
 
 class Delete(NamedTuple):
-    """Delete a group. Of a cache, only `amount` has to go."""
+    """Delete a group. Of a cache or of second copies, only `amount` has to go."""
 
     group: FileGroup
     reason: Reason
@@ -154,6 +158,11 @@ class Thresholds(NamedTuple):
         """Refusals begin before stops, so that the running instances of a job can finish."""
         return (self.delete + self.stop) // 2 if self.stop else 0
 
+    @property
+    def copy(self) -> int:
+        """Second copies yield before refusals begin."""
+        return (self.delete + self.refuse) // 2
+
 
 def decide(
     free: Size, groups: Sequence[FileGroup], limits: Limits, lost: Size = _NOTHING
@@ -173,6 +182,8 @@ def decide(
             deleted = {deletion.group for deletion in deletions}
             remaining = [group for group in groups if group not in deleted]
             deletions += _choose_for_space(remaining, unit, expected, thresholds[unit])
+            expected = free[unit] + trash[unit] + _sum_freed(deletions, unit)
+            deletions += _choose_spares(groups, deletions, unit, thresholds[unit].copy - expected)
 
     actions: list[Action] = [
         Stop(group, StopCause.OWN_LIMIT) for group in groups if _is_over_limit(group)
@@ -217,32 +228,17 @@ def is_short(free: Size, groups: Sequence[FileGroup], limits: Limits) -> bool:
     return any(free[unit] < thresholds[unit].delete for unit in (BYTES, INODES))
 
 
-def find_lacking(
-    free: Size, groups: Sequence[FileGroup], limits: Limits, actions: list[Action]
-) -> Size:
-    """Return how far the free space stays below the first threshold after these actions."""
-    wanted = Size(*(unit.delete for unit in find_thresholds(free, groups, limits)))
-    trash = (group.size for group in groups if group.kind is Kind.TRASH)
-    freed = (action.amount for action in actions if isinstance(action, Delete))
-    return wanted.minus(sum_sizes((free, *trash, *freed)))
-
-
-def find_copy_floor(
-    free: Size, groups: Sequence[FileGroup], limits: Limits, released: Size
-) -> Size:
+def find_copy_floor(free: Size, groups: Sequence[FileGroup], limits: Limits) -> Size:
     """Return the free space that copies must leave, so that no task is refused for their sake.
 
     That is the first threshold, apart from what can be deleted to get back to it.
-
-    Args:
-        released: What can be deleted in addition to the groups.
     """
     deletable = (group for group in groups if group.kind <= Kind.RESULT)
     sizes = (group.size for group in deletable if not (group.is_unfetched or group.is_needed))
-    spare = sum_sizes((released, *sizes))
+    spare = sum_sizes(sizes)
     thresholds = find_thresholds(free, groups, limits)
     floors = (
-        max(unit.refuse, unit.delete - more) for unit, more in zip(thresholds, spare, strict=True)
+        max(unit.copy, unit.delete - more) for unit, more in zip(thresholds, spare, strict=True)
     )
     return Size(*floors)
 
@@ -322,6 +318,23 @@ def _choose_results(
             reason = Reason.DISK_FULL if group.is_needed else Reason.DISK
             deletions.append(Delete(group, reason, group.size))
     return deletions
+
+
+def _choose_spares(
+    groups: Sequence[FileGroup], deletions: Sequence[Delete], unit: int, lacking: int
+) -> list[Delete]:
+    """Return second copies that free this much, the largest first."""
+    deleted = {deletion.group.key for deletion in deletions}
+    spares = [group for group in groups if group.is_spare and group.key not in deleted]
+    chosen: list[Delete] = []
+    for group in sorted(spares, key=lambda group: -group.size[unit]):
+        if lacking <= 0:
+            break
+        part = min(group.size[unit], lacking)
+        amount = Size(part, 0) if unit == BYTES else Size(0, part)
+        chosen.append(Delete(group, Reason.YIELD, amount))
+        lacking -= part
+    return chosen
 
 
 def _choose_tasks(

@@ -1,4 +1,4 @@
-"""Measures the disk usage of tasks, volumes, caches and checkpoints."""
+"""Measures the disk usage of tasks, volumes and caches."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Hashable, Iterator, Mapping
@@ -39,7 +39,7 @@ class Sources(Struct, frozen=True):
         find_layers: Returns the directories in podman's store to which a task can write.
         measure_images: Returns the size of each user's images, if they are on a given device.
         free_images: Removes the images that nothing uses.
-        list_downloads, list_checkpoints: Return the size of each user's files.
+        list_downloads: Returns the size of each user's files.
         shrink_downloads: Deletes about this many bytes from the fetcher's cache.
     """
 
@@ -53,7 +53,6 @@ class Sources(Struct, frozen=True):
     free_images: Callable[[], Awaitable[None]]
     list_downloads: Callable[[], Mapping[str, Size]]
     shrink_downloads: Callable[[int], bool]
-    list_checkpoints: Callable[[], Mapping[str, Size]]
 
 
 class _Launch(NamedTuple):
@@ -117,8 +116,6 @@ class Usage:
     def list_groups(self) -> list[FileGroup]:
         self._update_volume_groups()
         groups = [*self._list_task_groups(), *self._volume_groups.values()]
-        for user, size in self._sources.list_checkpoints().items():
-            groups.append(FileGroup("checkpoints", user, Kind.PINNED, size))
         for key, cache in self._list_caches().items():
             if any(cache.size):
                 groups.append(FileGroup(key, cache.owner, self._classify_cache(key), cache.size))

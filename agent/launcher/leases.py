@@ -17,7 +17,14 @@ from msgspec.structs import replace
 from trimast.agent.launcher.journal import Journal, records_of
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.log import log
-from trimast.agent.launcher.messages import Lease, PauseTask, RenewLease, SignalTask, StartTask
+from trimast.agent.launcher.messages import (
+    HoldStill,
+    Lease,
+    PauseTask,
+    RenewLease,
+    SignalTask,
+    StartTask,
+)
 from trimast.agent.launcher.processes import list_tree
 from trimast.agent.launcher.supervisor import Supervisor
 from trimast.model.ids import LaunchId
@@ -32,6 +39,7 @@ class Leases:
     def __init__(self, journal: Journal, supervisor: Supervisor) -> None:
         self._journal = journal
         self._supervisor = supervisor
+        self._still: set[LaunchId] = set()
         self._until_s: dict[LaunchId, float] = {}
         """The leases of launches that have not started."""
         self._signals: dict[LaunchId, SignalTask] = {}
@@ -91,7 +99,21 @@ class Leases:
             self._signals.pop(order.launch, None)
             self._supervisor.signal(order)
 
+    def hold_still(self, order: HoldStill) -> None:
+        launch = self._supervisor.launches.get(order.launch)
+        if order.is_still and launch is not None and not launch.is_paused:
+            self._still.add(order.launch)
+            self._supervisor.pause(order.launch, paused=True, is_reported=False)
+        elif not order.is_still and order.launch in self._still:
+            self.pause(PauseTask(order.launch, paused=False))
+
+    def release_still(self) -> None:
+        """Thaw the tasks that a disconnected agent was holding still."""
+        for name in list(self._still):
+            self.pause(PauseTask(name, paused=False))
+
     def pause(self, order: PauseTask) -> None:
+        self._still.discard(order.launch)
         if launch := self._find_frozen(order.launch):
             assert launch.lease is not None
             self._record(launch, replace(launch.lease, was_paused=order.paused))
@@ -106,7 +128,9 @@ class Leases:
 
     def _freeze(self, launch: Launch, lease: Lease, now_s: float) -> None:
         log("lease_expired", launch=launch.name)
-        launch.lease = replace(lease, frozen_since_s=now_s, was_paused=launch.is_paused)
+        was_paused = launch.is_paused and launch.name not in self._still
+        self._still.discard(launch.name)
+        launch.lease = replace(lease, frozen_since_s=now_s, was_paused=was_paused)
         self._supervisor.pause(launch.name, paused=True)
         _signal_container(lease, signal.SIGSTOP)
         if not launch.is_paused:

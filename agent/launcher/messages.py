@@ -263,6 +263,13 @@ class SignalTask(Value, tag=True):
     spares_workers: bool = False
 
 
+class HoldStill(Value, tag=True):
+    """Freeze a task for a moment, or thaw it. Unlike a pause, it ends with the connection."""
+
+    launch: LaunchId
+    is_still: bool
+
+
 class PauseTask(Value, tag=True):
     launch: LaunchId
     paused: bool
@@ -337,6 +344,7 @@ Order = (
     | WatchTask
     | SignalTask
     | PauseTask
+    | HoldStill
     | RenewLease
     | ResizeTask
     | StartExec

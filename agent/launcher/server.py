@@ -174,6 +174,7 @@ class Launcher:
         assert self._agent is not None
         log("agent_disconnected", reason=reason)
         self._selector.unregister(self._agent.connection)
+        self._leases.release_still()
         self._agent.close()
         self._agent = None
         self._execs.kill_all()
@@ -219,6 +220,8 @@ class Launcher:
                 self._leases.signal(order)
             case msg.PauseTask():
                 self._leases.pause(order)
+            case msg.HoldStill():
+                self._leases.hold_still(order)
             case msg.RenewLease():
                 self._leases.renew(order)
             case msg.ResizeTask():

@@ -230,7 +230,7 @@ class Supervisor:
         """
         return bool(launch.cgroup) or launch.is_child or is_same_process(launch)
 
-    def pause(self, name: LaunchId, paused: bool) -> None:
+    def pause(self, name: LaunchId, paused: bool, *, is_reported: bool = True) -> None:
         launch = self.launches.get(name)
         if launch is None or not launch.is_live or not self._is_ours(launch):
             return
@@ -239,7 +239,7 @@ class Supervisor:
             self._cgroups.pause(launch, paused=paused)
         except OSError as error:
             log("task_not_paused", launch=name, paused=paused, error=str(error))
-        if launch.is_reported:
+        if launch.is_reported and is_reported:
             self._send(report_of(launch))
 
     def resize(self, name: LaunchId, bounds: Bounds) -> None:

@@ -1,47 +1,34 @@
 """Serves LIST_FILES and READ_FILE of the operator API."""
 
 import asyncio
-import os
 import stat
-import threading
 from typing import Final
 
-from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
-from trimast.agent.sandbox.file_routes import STATUS_OF_ERRNO
-from trimast.agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
+from trimast.agent.packs.file_routes import STATUS_OF_ERRNO
+from trimast.agent.packs.files import FileInfo, PathLookup, SandboxPath, list_directory, read_range
+from trimast.agent.packs.reader import INTERRUPTED
 from trimast.mesos.calls import Refusal
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.agent import agent_pb2
 
 READ_BYTES_MAX: Final = 1024 * 1024
-_OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
 _MODES: Final = {"d": stat.S_IFDIR, "l": stat.S_IFLNK, "-": stat.S_IFREG, "p": stat.S_IFIFO}
 
 
 class FileCalls:
-    """The handlers of the file calls.
+    """The handlers of the file calls."""
 
-    Args:
-        rotation: The lock that is held while a log file is rotated.
-    """
-
-    def __init__(
-        self,
-        paths: PathLookup,
-        rotation: threading.Lock,
-        verify: Verify = assume_intact,
-    ) -> None:
-        self._verify = verify
+    def __init__(self, paths: PathLookup) -> None:
         self._paths = paths
-        self._rotation = rotation
+        self._reader = paths.reader
 
     async def list(
         self, call: agent_pb2.Call.ListFiles, message: agent_pb2.Response.ListFiles
     ) -> None:
         """Handle LIST_FILES. Raises Refusal."""
-        resolved = self._resolve(call.path)
+        resolved = await self._resolve(call.path)
         try:
-            files, _ = await asyncio.to_thread(list_directory, resolved, call.path)
+            files, _ = await asyncio.to_thread(list_directory, self._reader, resolved, call.path)
         except OSError as error:
             raise _refusal(error) from None
         message.SetInParent()
@@ -52,31 +39,21 @@ class FileCalls:
         self, call: agent_pb2.Call.ReadFile, message: agent_pb2.Response.ReadFile
     ) -> None:
         """Handle READ_FILE. Raises Refusal."""
-        resolved = self._resolve(call.path)
-        if not await asyncio.to_thread(can_serve, resolved.sandbox, self._verify):
-            raise Refusal(410, DAMAGED)
+        resolved = await self._resolve(call.path)
+        if not resolved.run.can_serve():
+            raise Refusal(410, INTERRUPTED)
         length = READ_BYTES_MAX
         if call.HasField("length"):
             length = min(call.length, READ_BYTES_MAX)
         try:
             message.size, message.data = await asyncio.to_thread(
-                self._read_range, resolved, call.offset, length
+                read_range, self._reader, resolved, call.offset, length
             )
         except OSError as error:
             raise _refusal(error) from None
 
-    def _read_range(self, resolved: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
-        file, size = open_file(resolved)
-        try:
-            if offset > min(size, _OFFSET_MAX):
-                return size, b""
-            with self._rotation:
-                return size, os.pread(file, length, offset)
-        finally:
-            os.close(file)
-
-    def _resolve(self, path: str) -> SandboxPath:
-        resolved = self._paths.find(path)
+    async def _resolve(self, path: str) -> SandboxPath:
+        resolved = await asyncio.to_thread(self._paths.find, path)
         if resolved is None:
             raise Refusal(404, "The path is not in the sandbox of a task")
         return resolved

@@ -17,7 +17,7 @@ from trimast.agent.results.directory import Destination, DirectoryWriter
 from trimast.agent.sandbox.contents import is_result_file_checked
 from trimast.agent.sandbox.fetcher.job_inputs import check_listed
 from trimast.agent.sandbox.file_set import FileSet
-from trimast.agent.sandbox.output_files import find_empty_directories, read_results
+from trimast.agent.sandbox.output_files import read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
 from trimast.output.protocol import STREAMS
@@ -135,18 +135,10 @@ class Transfer:
             for fields, _ in read():
                 yield fields["path"], fields.get("link", "")
 
-        def list_files_and_directories() -> Iterator[tuple[str, str]]:
-            yield from list_files()
-            for path in find_empty_directories(self._sandbox, outputs):
-                yield path, ""
-
         try:
-            missing = find_missing(outputs, list_files)
-            if missing:
-                missing = find_missing(missing, list_files_and_directories)
+            self.missing = find_missing(outputs, list_files)
         except OSError as error:
             raise _unreadable(error) from None
-        self.missing = missing
 
     def _find_destination(self) -> Destination:
         try:
@@ -171,6 +163,9 @@ class Transfer:
         for fields, contents in files:
             path = fields["path"]
             size = fields.get("size", 0)
+            if "is_directory" in fields:
+                self._manifest.add_directory(path, fields["mode"])
+                continue
             if path in self._stored:
                 self._position += size + 1
                 continue
@@ -181,7 +176,7 @@ class Transfer:
                 except Exception as error:  # obstore wraps the exceptions of an iterator.
                     raise self._read_error or error from None
             self._advance(1)
-            mode = 0o755 if fields.get("is_executable") else 0o644
+            mode = fields.get("mode", 0o644)
             dropped = fields.get("dropped", 0)
             link = fields.get("link", "")
             file = StoredFile(
@@ -202,16 +197,30 @@ class Transfer:
         store.write(prefix + MANIFEST_SUFFIX, manifest_bytes, chunks)
 
     def _read(self, entries_max: int | None = None) -> Generator[_File]:
-        files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)
+        """Yield the results. A directory that its contents imply is left out."""
+        outputs = self._plan.outputs
+        files = read_results(
+            self._sandbox, "*", self._rotation, outputs, entries_max, has_directories=True
+        )
+        previous = ""
+        count = 0
         total_bytes = 0
         path_bytes = 0
         try:
-            for count, file in enumerate(files):
+            for file in files:
                 fields: Mapping[str, Any] = file[0]
+                # A directory directly follows its contents.
+                is_implied = (
+                    previous.startswith(f"{fields['path']}/") and fields.get("mode") == 0o755
+                )
+                previous = fields["path"]
+                if is_implied:
+                    continue
+                count += 1
                 total_bytes += fields.get("size", 0)
                 self._check_size(total_bytes)
                 self._check_abandoned()
-                if count == FILES_MAX and self._plan.store:
+                if count > FILES_MAX and self._plan.store:
                     raise StoreError(
                         f"the task has written more than {FILES_MAX:,} files; name fewer with "
                         "--outputs, or put them into an archive",

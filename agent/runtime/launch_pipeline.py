@@ -29,7 +29,12 @@ from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
-from trimast.agent.sandbox.contents import delete_partial_input, is_silent, record_input
+from trimast.agent.sandbox.contents import (
+    delete_partial_input,
+    is_silent,
+    read_carried,
+    record_input,
+)
 from trimast.agent.sandbox.error_line import choose_error_line
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.job_inputs import classify_store_error
@@ -294,14 +299,14 @@ class LaunchFetcher:
         await self._fetcher.fetch(
             uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
         )
-        if order.checkpoint is not None:
-            assert self._checkpoints is not None
-            await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)
         if order.has_uri(PLACEHOLDER_LIST):
             await asyncio.to_thread(create_placeholders, sandbox, owner)
         checkpoint = "" if order.checkpoint is None else order.checkpoint.directory
         await asyncio.to_thread(record_input, sandbox, checkpoint)
         self._sandboxes.mark_input(sandbox)
+        if order.checkpoint is not None:
+            assert self._checkpoints is not None
+            await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)
 
     def _is_probe_due(self, order: StartProcess) -> bool:
         # The availability of a service matters more than its results.
@@ -413,6 +418,9 @@ def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[
     """Return a run's summary, and the error line of stdout if it failed without one on stderr."""
 
     def read_error_line(name: str) -> str:
+        with suppress(OSError):  # What an earlier attempt has printed explains nothing.
+            if os.lstat(f"{sandbox}/{name}").st_size == read_carried(Path(sandbox)).get(name):
+                return ""
         lines = secrets.read_last_lines(report.launch, f"{sandbox}/{name}")
         return choose_error_line(lines)[:ERROR_LINE_CHARS_MAX]
 

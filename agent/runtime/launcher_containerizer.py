@@ -359,6 +359,11 @@ class LauncherContainerizer:
         else:
             self.link.send(msg.PauseTask(run, paused))
 
+    def hold_still(self, run: LaunchId, is_still: bool) -> None:
+        """Freeze or thaw a task, unless only podman could, or the launcher awaits its upgrade."""
+        if not (self.link.is_outdated or self._containers.is_paused_by_podman(run)):
+            self.link.send(msg.HoldStill(run, is_still))
+
     def renew_lease(self, until_s: float, launches: Iterable[LaunchId]) -> None:
         """Let tasks run until a time of CLOCK_BOOTTIME."""
         if self.link.holds_leases:

@@ -13,11 +13,10 @@ from contextlib import suppress
 from enum import Enum, StrEnum, auto
 from functools import cache, partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Self
 
 from msgspec import DecodeError, Struct, field, msgpack
 
-from trimast.agent.migrations import FORMER_CHECKSUM_KINDS
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import (
@@ -30,7 +29,6 @@ from trimast.model.jobs.placeholder_files import PLACEHOLDER_SIDECAR, is_placeho
 from trimast.model.jobs.sandbox_paths import (
     KNOWN_HIDDEN_RESULTS,
     RESULT_FILE,
-    HiddenResults,
     is_output_name,
     is_within,
     list_result_paths,
@@ -39,7 +37,6 @@ from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.output.protocol import STREAMS
 from trimast.process.durable_files import write_all
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
-from trimast.process.user_paths import open_beneath
 
 TMP: Final = ".tmp"
 """The directory in a sandbox that is /tmp for tasks with an allocated uid."""
@@ -95,36 +92,12 @@ class Sidecar(StrEnum):
     """It exists if the attempt has not succeeded, so that its files are logs."""
     PARTIAL = ".partial"
     """It exists if the attempt was stopped for its files, and so is not done."""
-    UNSYNCED = ".unsynced"
-    """It exists if a crash may have truncated the files of a sandbox without `CHECKSUM`."""
-    CHECKSUM = ".checksum"
-    """A symbolic link whose target is the checksum of the results."""
-    DIGESTS = ".digests"
-    """The size and checksum of each result file, once there is a copy; see `digests.py`."""
-
-
-class ChecksumKind(StrEnum):
-    CONTENTS = "contents.3"
-    SIZES = "sizes.3"
-    """It covers only names and sizes, since the files were synced."""
-    EXEMPT = "exempt"
-    SILENT = "silent"
-    """The task has written nothing, so that nothing can be lost."""
-
-
-class Checksum(Struct, frozen=True):
-    """The recorded checksum of a sandbox.
-
-    Attributes:
-        kind: None if the sidecar is malformed.
-    """
-
-    kind: ChecksumKind | None
-    digits: str = ""
-    hidden_results: HiddenResults = HiddenResults.KNOWN
-
-    def __str__(self) -> str:
-        return f"{self.kind}:{self.digits}".removesuffix(":")
+    LAUNCH = ".launch"
+    """A symbolic link to the incarnation that has started a batch attempt; see `Stage`."""
+    SEALED = ".sealed"
+    """It exists if the results are in a pack."""
+    CARRIED = ".carried"
+    """How many bytes of each stream are from the attempts that this one continues."""
 
 
 class FileKind(Enum):
@@ -166,27 +139,19 @@ class EntryUsage(Struct):
 
 
 class Contents(Struct, frozen=True):
-    """The rule that says which files of one sandbox are its results.
-
-    Attributes:
-        hidden_results: The rule with which its checksum was made.
-    """
+    """The rule that says which files of one sandbox are its results."""
 
     outputs: Collection[str]
     inputs: dict[bytes, _Stamp] | FileSet = field(default_factory=dict)
     has_environment: bool = False
-    hidden_results: HiddenResults = HiddenResults.KNOWN
 
     @classmethod
-    def load(cls, sandbox: Path) -> Contents:
+    def load(cls, sandbox: Path) -> Self:
         """Read the sidecars of a sandbox. Without them, all files are results. Raises OSError."""
-        outputs = read_sidecar(sandbox, Sidecar.OUTPUTS, list[str])
-        checksum = read_checksum(sandbox)
         return cls(
-            outputs=outputs or (),
+            outputs=read_sidecar(sandbox, Sidecar.OUTPUTS, list[str]) or (),
             inputs=_read_inputs(sandbox),
             has_environment=os.path.exists(f"{sandbox}{Sidecar.ENVIRONMENT}"),
-            hidden_results=HiddenResults.KNOWN if checksum is None else checksum.hidden_results,
         )
 
     def is_hidden(self, path: str) -> bool:
@@ -194,10 +159,7 @@ class Contents(Struct, frozen=True):
 
         The sandbox is also HOME, where tools keep their caches and settings in such files.
         """
-        if self.hidden_results is HiddenResults.ALL:
-            return is_in_cache(path)
-        is_known = path.partition("/")[0] in KNOWN_HIDDEN_RESULTS
-        if is_known and self.hidden_results is HiddenResults.KNOWN:
+        if path.partition("/")[0] in KNOWN_HIDDEN_RESULTS:
             return False
         return path.startswith(".") and not is_output_name(path)
 
@@ -208,6 +170,8 @@ class Contents(Struct, frozen=True):
         is_result = self.is_result_name(path)
         if is_result and self.outputs and not self._is_result_file(path):
             return FileKind.RESULT
+        if stat.S_ISDIR(info.st_mode) and self.is_input_directory(path):
+            return FileKind.INPUT
         if self._is_unchanged_input(path, _stamp(info)):
             return FileKind.INPUT
         if is_result:
@@ -247,6 +211,12 @@ class Contents(Struct, frozen=True):
             return is_named  # Each instance compiles the modules of its project again.
         return is_named or not self.outputs or is_output_name(path)
 
+    def may_have_results(self, directory: str) -> bool:
+        """Return whether a walk for the results must enter a directory."""
+        if directory.partition("/")[0] == TMP:
+            return False
+        return not self.is_hidden(directory) or any(map(self.is_hidden, self.outputs))
+
     def covers(self, pattern: str) -> bool:
         """Return whether a reader's pattern asks only for results. `*` means all results."""
         if self.is_hidden(pattern):
@@ -268,12 +238,21 @@ def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:
     """
     if os.fsencode(pattern) in (read_sidecar(sandbox, Sidecar.DELETED_INPUT, list[bytes]) or ()):
         return f"{pattern} was an unchanged copy of the job's input, and was deleted"
-    if os.path.exists(f"{sandbox}{Sidecar.PRUNED}") and not Contents.load(sandbox).covers(pattern):
+    if is_pruned(sandbox) and not Contents.load(sandbox).covers(pattern):
         return (
             "the files that are not results were deleted to free disk space; to keep"
             f" {pattern}, name it with --outputs"
         )
     return None
+
+
+def is_pruned(sandbox: Path) -> bool:
+    return os.path.exists(f"{sandbox}{Sidecar.PRUNED}")
+
+
+def read_carried(sandbox: Path) -> dict[str, int]:
+    """Return the `CARRIED` sidecar. Raises OSError."""
+    return read_sidecar(sandbox, Sidecar.CARRIED, dict[str, int]) or {}
 
 
 def record_outputs(sandbox: Path, outputs: Collection[str], cwd: str = "") -> None:
@@ -408,6 +387,14 @@ def delete_scratch(sandbox: Path) -> None:
     _delete(sandbox, lambda path, info: contents.kind_of(path, info) is not FileKind.RESULT)
 
 
+def delete_sealed(sandbox: Path) -> None:
+    """Delete all but the scratch files of a sandbox whose results are in a pack. Raises OSError."""
+    contents = Contents.load(sandbox)
+    write_sidecar(sandbox, Sidecar.SEALED, b"")
+    _delete(sandbox, lambda path, info: contents.kind_of(path, info) is not FileKind.SCRATCH)
+    Path(f"{sandbox}{Sidecar.INPUT}").unlink(missing_ok=True)
+
+
 def measure(sandbox: Path) -> tuple[Size, Size]:
     """Return the size of a sandbox, and of the files in it that are not results.
 
@@ -474,20 +461,6 @@ def is_silent(sandbox: str | Path) -> bool:
     return True
 
 
-def sync_results(sandbox: Path) -> None:
-    """Write the contents of all results to the disk. Raises OSError."""
-    contents = Contents.load(sandbox)
-    for parent, name, path, info in walk_tree(sandbox, on_error=skip_error):
-        if not stat.S_ISREG(info.st_mode) or contents.kind_of(path, info) is not FileKind.RESULT:
-            continue
-        file = open_beneath(parent, name, os.O_RDONLY | os.O_NONBLOCK)
-        if file is not None:
-            try:
-                os.fsync(file)
-            finally:
-                os.close(file)
-
-
 def write_sidecar(sandbox: Path, sidecar: Sidecar, data: bytes) -> None:
     """Write a sidecar next to a sandbox. Raises OSError."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
@@ -505,18 +478,6 @@ def read_sidecar[T](sandbox: Path, sidecar: Sidecar, kind: type[T]) -> T | None:
             return msgpack.decode(file.read(), type=kind)
     except FileNotFoundError, DecodeError:
         return None
-
-
-def read_checksum(sandbox: Path) -> Checksum | None:
-    try:
-        name, _, digits = os.readlink(f"{sandbox}{Sidecar.CHECKSUM}").partition(":")
-    except OSError:
-        return None
-    name, hidden_results = FORMER_CHECKSUM_KINDS.get(name, (name, HiddenResults.KNOWN))
-    try:
-        return Checksum(ChecksumKind(name), digits, hidden_results)
-    except ValueError:
-        return Checksum(None)
 
 
 def _stamp(info: os.stat_result) -> _Stamp:

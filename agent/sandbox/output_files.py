@@ -14,13 +14,13 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from trimast.agent.sandbox.contents import TMP, Contents, FileKind
+from trimast.agent.sandbox.contents import TMP, Contents, FileKind, read_carried
 from trimast.agent.sandbox.log_rotation import dropped_bytes
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
-from trimast.model.jobs.sandbox_paths import is_output_name
+from trimast.model.jobs.sandbox_paths import is_output_name, is_within
 from trimast.output.protocol import STREAMS, WHOLE, FileRange
-from trimast.process.tree_walk import TreeTooLarge, walk_tree
+from trimast.process.tree_walk import TreeEntry, TreeTooLarge, walk_tree
 from trimast.process.user_paths import (
     are_hard_links_protected,
     check_hard_link,
@@ -51,7 +51,8 @@ def read_results(
     *,
     checks_hard_links: bool = False,
     is_result: bool = False,
-    names: Iterable[str] | None = None,
+    has_directories: bool = False,
+    kinds: Collection[FileKind] | None = None,
 ) -> Generator[ResultFile]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
@@ -63,25 +64,27 @@ def read_results(
         checks_hard_links: Refuse hard links to files that the sandbox's user does not own, even
             if the kernel protects them. The files of an image's own user would be refused too.
         is_result: Skip a regular file that is not a result, even if the pattern is its name.
-        names: The matching paths, if the caller knows them.
+        has_directories: Also yield the directories that match a wildcard.
+        kinds: Yield only files of these kinds.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
     """
     # The rule is loaded first, since its record of the input is deleted after the input.
-    rule = Contents.load(sandbox) if is_result else None
+    if is_result:
+        kinds = (FileKind.RESULT,)
+    rule = None if kinds is None else Contents.load(sandbox)
     root = open_directory(sandbox)
     try:
         owner_uid: int | None = None
         if checks_hard_links or not are_hard_links_protected():
             owner_uid = os.fstat(root).st_uid
         paths: Iterable[str]
-        if names is not None:
-            paths = names
-        elif (name := unescape_pattern(pattern)) is not None:
+        if (name := unescape_pattern(pattern)) is not None:
             paths = [name]
         else:
-            paths = _paths(sandbox, pattern, outputs, entries_max)
+            entries = walk_results(sandbox, pattern, outputs, entries_max, kinds)
+            paths = (entry.path for entry in entries if has_directories or not entry.is_directory)
         for path in paths:
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
@@ -90,27 +93,26 @@ def read_results(
                 continue
             try:
                 info = os.fstat(file)
+                mode = stat.S_IMODE(info.st_mode)
+                if stat.S_ISDIR(info.st_mode) and has_directories:
+                    yield {"path": path, "mode": mode, "is_directory": True}, ()
                 if not stat.S_ISREG(info.st_mode):
                     continue
                 # Input that has just been deleted no longer has its recorded ctime.
-                if rule and not (info.st_nlink and rule.kind_of(path, info) is FileKind.RESULT):
+                if rule and kinds and not (info.st_nlink and rule.kind_of(path, info) in kinds):
                     continue
                 if owner_uid is not None:
                     check_hard_link(info, owner_uid)
-                is_stream = path in STREAMS
-                if is_stream and (data := _read_short(root, path, file, rotation)) is not None:
-                    yield (
-                        {"path": path, "size": len(data), "dropped": 0},
-                        (data[slice(*part.clip(len(data)))],),
-                    )
+                if path in STREAMS:
+                    fields, chunks = _read_stream(root, path, file, rotation, part, owner_uid)
+                    if carried := read_carried(sandbox).get(path):
+                        fields = {**fields, "carried": carried}
+                    yield fields, chunks
                     continue
-                if is_stream:
-                    yield _read_stream(root, path, rotation, part, owner_uid)
-                    continue
-                fields = {"path": path, "size": info.st_size}
+                fields = {"path": path, "size": info.st_size, "mode": mode}
                 if info.st_mode & stat.S_IXUSR:
                     fields["is_executable"] = True
-                if rule and rule.checks_result_file:
+                if is_result and rule and rule.checks_result_file:
                     fields["is_written"] = True
                 yield fields, _contents(file, path, *part.clip(info.st_size))
             finally:
@@ -119,22 +121,19 @@ def read_results(
         os.close(root)
 
 
-def find_empty_directories(sandbox: Path, outputs: Collection[str]) -> Iterator[str]:
-    """Yield the empty directories that match the job's `outputs`. Raises OSError."""
-    rule = Contents(outputs)
-    previous = ""
-    for entry in walk_tree(sandbox, enters=lambda path: path != TMP):
-        # A directory directly follows its contents.
-        is_empty = entry.is_directory and not previous.startswith(f"{entry.path}/")
-        if is_empty and rule.is_result_name(entry.path):
-            yield entry.path
-        previous = entry.path
-
-
 def _read_stream(
-    root: int, name: str, rotation: threading.Lock, part: FileRange, owner_uid: int | None
+    root: int,
+    name: str,
+    file: int,
+    rotation: threading.Lock,
+    part: FileRange,
+    owner_uid: int | None,
 ) -> ResultFile:
     """Return a stream that may have rotated files."""
+    if (data := _read_short(root, name, file, rotation)) is not None:
+        return {"path": name, "size": len(data), "dropped": 0}, (
+            data[slice(*part.clip(len(data)))],
+        )
 
     def open_stream() -> ResultFile:
         stream = WholeOutput(root, name, rotation, is_contiguous=part != WHOLE, owner_uid=owner_uid)
@@ -156,13 +155,23 @@ def _read_stream(
 def _read_short(root: int, name: str, file: int, rotation: threading.Lock) -> bytes | None:
     """Return an output at once if it is short and was never rotated, as most are."""
     with rotation:
-        is_rotated = os.access(f"{name}{ROTATED}1", os.F_OK, dir_fd=root, follow_symlinks=False)
-        if is_rotated or dropped_bytes(file):
+        if _has_rotated(root, name, file):
             return None
         data = os.pread(file, SHORT_BYTES, 0)
     if len(data) < SHORT_BYTES:
         return data
     return None
+
+
+def is_rotated(root: int, name: str, file: int, rotation: threading.Lock) -> bool:
+    """Return whether the open file of a stream lacks the beginning of that stream."""
+    with rotation:
+        return _has_rotated(root, name, file)
+
+
+def _has_rotated(root: int, name: str, file: int) -> bool:
+    has_parts = os.access(f"{name}{ROTATED}1", os.F_OK, dir_fd=root, follow_symlinks=False)
+    return has_parts or dropped_bytes(file) > 0
 
 
 def _open_or_read_link(root: int, path: str) -> int | str | None:
@@ -195,29 +204,31 @@ def _contents(file: int, path: str, begin: int, end: int) -> Iterator[bytes]:
         yield data
 
 
-def _paths(
-    sandbox: Path, pattern: str, outputs: Collection[str], entries_max: int | None
-) -> Iterator[str]:
+def walk_results(
+    sandbox: Path,
+    pattern: str = "*",
+    outputs: Collection[str] = (),
+    entries_max: int | None = None,
+    kinds: Collection[FileKind] | None = None,
+) -> Iterator[TreeEntry]:
+    """Yield the files, links and directories that match a wildcard; see `read_results`."""
+    if kinds is None:
+        kinds = (FileKind.RESULT,) if pattern == "*" else (FileKind.RESULT, FileKind.SCRATCH)
     rule = Contents.load(sandbox)
     rule = replace(rule, outputs={*outputs, *rule.outputs})
-    wants_hidden = any(map(rule.is_hidden, (pattern, *rule.outputs)))
 
     def enters(path: str) -> bool:
-        if path == TMP:
+        if is_within(path, TMP):
             return pattern.startswith(TMP)  # `*` does not match temporary files.
-        return wants_hidden or not rule.is_hidden(path)
+        return rule.is_hidden(pattern) or rule.may_have_results(path)
 
-    # Recorded checksums depend on this order.
     for number, entry in enumerate(walk_tree(sandbox, enters=enters, is_sorted=True)):
         if number == entries_max:
             raise OSError(errno.E2BIG, "too many files")
         path = entry.path
-        is_rotated = path not in STREAMS and is_output_name(path)
-        if entry.is_directory or is_rotated or not fnmatchcase(path, pattern):
-            continue
-        kind = rule.kind_of(path, entry.info)
-        if kind is FileKind.RESULT or (kind is FileKind.SCRATCH and pattern != "*"):
-            yield path
+        is_part = path not in STREAMS and is_output_name(path)
+        if not is_part and fnmatchcase(path, pattern) and rule.kind_of(path, entry.info) in kinds:
+            yield entry
 
 
 class _Part(Struct, frozen=True):

@@ -1,12 +1,15 @@
 """Creates and finds the sandboxes of tasks, and records their owners."""
 
 import asyncio
+import hashlib
 import os
 import stat
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Container, Iterator
 from contextlib import contextmanager, suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
@@ -15,12 +18,11 @@ from msgspec import Struct
 
 from trimast.agent.sandbox.contents import Sidecar, write_sidecar
 from trimast.agent.sandbox.file_clock import FileClock
-from trimast.agent.sandbox.shelf import Section, Shelf, is_shelved
-from trimast.auth.principal import current_principal
-from trimast.model.access import Handover, Verb
+from trimast.model.access import Handover
 from trimast.model.ids import JOBS, AgentId, FrameworkId, JobName, LaunchId, TaskId, TaskKey
+from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.choices import TIME_LIMIT_FILE
-from trimast.model.jobs.info import InstanceId, name_of_job
+from trimast.model.jobs.info import name_of_job
 from trimast.process.clock import monotonic_ms
 from trimast.process.user_paths import open_task_file
 
@@ -34,10 +36,24 @@ OPEN: Final = 0o755
 """The mode of a directory that several users share."""
 _CLOCK_FILE: Final = ".clock.json"
 _LATEST: Final = "latest"
+_SERVICE: Final = "service"
+
+
+class Stage(Enum):
+    """What the files of a sandbox are."""
+
+    LOG = auto()
+    """Those of a service or a framework, which are never sealed."""
+    OPEN = auto()
+    """The results of a batch attempt that runs, or has yet to be sealed."""
+    INTERRUPTED = auto()
+    """The same, but the machine has restarted since, so they may be short or zeroed."""
+    SEALED = auto()
+    """Scratch, and until they are deleted, the originals of what a pack has."""
 
 
 class SandboxRecord(Struct, eq=False):
-    """What the garbage collector needs to know about a sandbox.
+    """What the sealer and the garbage collector need to know about a sandbox.
 
     Attributes:
         since_ms: The monotonic time of its release, or 0 before that.
@@ -46,6 +62,11 @@ class SandboxRecord(Struct, eq=False):
         has_failed: Whether its task is known to have ended without success.
         is_recovered: Whether it was released before the agent started.
         has_partial_files: Whether its attempt was stopped for its files, and so is not done.
+        is_finished: Whether nothing changes it any more, so that it may be sealed.
+        has_scratch: False if the sealer has found nothing but results and input.
+        checkpoint: The checkpoint that was taken from it, if any.
+        reader_count: The reads for which its results must stay; see `Sandboxes.pin`.
+        is_forgotten: Whether its deletion has begun.
     """
 
     key: TaskKey
@@ -58,20 +79,29 @@ class SandboxRecord(Struct, eq=False):
     is_recovered: bool = False
     has_partial_files: bool = False
     has_failed: bool = False
+    stage: Stage = Stage.LOG
+    is_finished: bool = False
+    has_scratch: bool = True
+    checkpoint: CheckpointId | None = None
+    reader_count: int = 0
+    is_from_earlier_process: bool = False
+    is_forgotten: bool = False
 
 
 class Sandboxes:
     """The sandboxes, in the layout of Mesos: `slaves/A/frameworks/F/executors/T/runs/<fence>`.
 
-    Only directories that this class has created or found at startup, and those on the shelf, are
-    ever served or removed.
+    Only directories that this class has created or found at startup are ever served or removed.
 
     Args:
         needs_recovery: Whether the directory may have sandboxes that `recover` has yet to find.
         owner_of: Returns the user who started a launch, by its key and fence; "" if unknown.
         host_of: Returns the executor in whose sandbox a task runs, and the fence of its launch;
             None for a task with its own sandbox.
-        on_found: Receives the sandboxes of jobs from before the start, in a worker thread.
+        incarnation: The id of the agent's incarnation.
+        is_service: Returns whether the task of a job belongs to a service.
+        convert: Receives the sandboxes of jobs that lack `Sidecar.LAUNCH`, in a worker thread. It
+            returns those whose stage it has set, and passes the others to `adopt` later.
         find_handover: Returns the latest handover of the job with a name, or None.
 
     Attributes:
@@ -86,23 +116,25 @@ class Sandboxes:
         needs_recovery: bool = False,
         owner_of: Callable[[TaskKey, int], str] = lambda _key, _fence: "",
         host_of: Callable[[TaskKey, int | None], tuple[TaskKey, int] | None] = lambda *_: None,
-        on_found: Callable[[list[Path]], None] = lambda _paths: None,
+        incarnation: str = "",
+        is_service: Callable[[TaskKey], bool] = lambda _key: False,
+        convert: Callable[[list[SandboxRecord]], list[SandboxRecord]] = lambda records: records,
         find_handover: Callable[[str], Handover | None] = lambda _job: None,
     ) -> None:
         self.root: Final = root
-        self.shelf: Final = Shelf(root)
-        self._reads: list[tuple[JobName, Container[int] | None]] = []
+        self._launch_mark = _format_launch(incarnation)
+        self._is_service = is_service
+        self._convert = convert
         self._owner_of = owner_of
         self._host_of = host_of
-        self._on_found = on_found
         self._find_handover = find_handover
         self.clock: Final = FileClock()
-        self._launches: dict[TaskKey, dict[int, Path]] = {}
+        self._launches: dict[TaskKey, dict[int, SandboxRecord]] = {}
         self._lock = threading.Lock()
         self._creating: list[LaunchId] = []
         self._removal_lock = threading.Lock()
         self._records: dict[Path, SandboxRecord] = {}
-        self._released: list[SandboxRecord] = []
+        self._released = deque[SandboxRecord]()
         self._released_early: dict[Path, tuple[bool, bool]] = {}
         """`is_stored` and `has_failed` of those that were released before `recover` found them."""
         self._newly_released: list[Path] = []
@@ -130,11 +162,14 @@ class Sandboxes:
         if not _make_passable(runs) and stat.S_IMODE(os.stat(runs).st_mode) == PRIVATE:
             _close_to_containers(path.parent)
         path.mkdir(PRIVATE)
+        record = SandboxRecord(key, fence, path, owner)
         try:
             if owner:
                 record_owner(path, owner)
+            if key.framework_id == JOBS:
+                self.mark_launch(record, is_service=self._is_service(key))
         finally:
-            self._register(SandboxRecord(key, fence, path, owner))
+            self._register(record)
             self._live[key, fence] = path
         try:
             os.symlink(path.name, f"{runs}/{_LATEST}")
@@ -143,6 +178,12 @@ class Sandboxes:
             os.symlink(path.name, new)
             os.replace(new, f"{runs}/{_LATEST}")
         return path
+
+    def mark_launch(self, record: SandboxRecord, *, is_service: bool) -> None:
+        """Record that this incarnation runs the task of a job. Raises OSError."""
+        record.stage = Stage.LOG if is_service else Stage.OPEN
+        # A short link needs one system call and no data block, and cannot be half written.
+        os.symlink(_SERVICE if is_service else self._launch_mark, f"{record.path}{Sidecar.LAUNCH}")
 
     def share(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """Create a sandbox that several tasks share, or return it if it already exists."""
@@ -173,15 +214,12 @@ class Sandboxes:
         record = self._records.get(sandbox)
         return "" if record is None else record.owner
 
-    def current_owner_of(self, sandbox: Path) -> str:
-        """Return the user with access to a sandbox. After a handover, that is not `owner_of`."""
-        record = self._records.get(sandbox)
+    def current_owner_of(self, record: SandboxRecord) -> str:
+        """Return the user with access to a sandbox. After a handover, that is not its `owner`."""
         recipient = None
-        if record is not None and record.key.framework_id == JOBS:
+        if record.key.framework_id == JOBS:
             recipient = self.find_recipient(name_of_job(record.key.task_id), record.fence)
-        elif record is None and is_shelved(sandbox):
-            recipient = self.find_recipient(sandbox.parts[-4], int(sandbox.name))
-        return recipient or owner_of(sandbox)
+        return recipient or record.owner
 
     def current_owner_of_launch(self, launch: LaunchId) -> str:
         """Return the user who owns a launch after any handover, without reading the disk; or ""."""
@@ -190,10 +228,10 @@ class Sandboxes:
             recipient = self.find_recipient(name_of_job(key.task_id), launch.fence)
             if recipient is not None:
                 return recipient
-        sandbox = self._launches.get(key, {}).get(launch.fence)
-        if sandbox is None:
+        record = self._launches.get(key, {}).get(launch.fence)
+        if record is None:
             return self._owner_of(key, launch.fence)
-        return self.owner_at(sandbox)
+        return record.owner
 
     def find_recipient(self, job: str, fence: int) -> str | None:
         """Return the user to whom a launch of a job has been handed over, or None."""
@@ -202,15 +240,8 @@ class Sandboxes:
             return None
         return handover.owner
 
-    def validate_read_access(self, sandbox: Path) -> str | None:
-        """Return why the current user may not read a sandbox's files, or None if they may."""
-        principal = current_principal()
-        if principal.validate_permission(Verb.LOGS) is None:
-            return None  # This user may read all files.
-        return principal.validate_permission(Verb.LOGS, self.current_owner_of(sandbox))
-
     def written_paths(self) -> tuple[list[Path], list[Path]]:
-        """Return the sandboxes of live tasks, and those that were released since the last call."""
+        """Return the sandboxes of live tasks, and the logs released since the last call."""
         released = self._newly_released
         self._newly_released = []
         return list(self._live.values()), released
@@ -220,60 +251,44 @@ class Sandboxes:
 
         A task that an executor runs has the executor's sandbox.
         """
-        if fence is None:
-            found = self._find_all(key)
-            path = found.get(max(found, default=0))
-        else:
-            path = self._launches.get(key, {}).get(fence) or self._find_all(key).get(fence)
-        if path is not None:
-            return path
+        found = dict(self._launches.get(key, ()))
+        record = found.get(max(found, default=0) if fence is None else fence)
+        record = record or self.find_host(key, fence)
+        return None if record is None else record.path
+
+    def find_host(self, key: TaskKey, fence: int | None) -> SandboxRecord | None:
+        """Return the sandbox of the executor that runs a task, if it has one."""
         host = self._host_of(key, fence)
         if host is None:
             return None
         return self._launches.get(host[0], {}).get(host[1])
 
-    def find_first(self, key: TaskKey, since: int) -> Path | None:
-        """Return the first sandbox of a task from this fence on. Later jobs have later fences."""
-        found = self._find_all(key)
-        return found.get(min((fence for fence in found if fence >= since), default=-1))
+    def list_records(self, key: TaskKey) -> list[SandboxRecord]:
+        """Return the sandboxes of all launches of a task."""
+        return list(self._launches.get(key, {}).values())
 
-    def fences_of(self, key: TaskKey) -> list[int]:
-        """Return the fences of the task's launches that have a sandbox here, newest first."""
-        return sorted(self._find_all(key), reverse=True)
-
-    def _find_all(self, key: TaskKey) -> dict[int, Path]:
-        # A sandbox reaches the shelf before it is forgotten here, so this order never misses it.
-        found = dict(self._launches.get(key, ()))
-        if key.framework_id == JOBS:
-            found |= self.shelf.find(key.task_id)
-        return found
-
-    def all_of(self, job: JobName) -> list[tuple[TaskKey, Path]]:
-        """Return the sandboxes of all launches of the jobs with a name. This blocks."""
-        found = [
-            (key, path)
-            for key, path in self.all_launches()
-            if key.framework_id == JOBS and name_of_job(key.task_id) == job
-        ]
-        for section in self.shelf.list_sections(job):
-            paths = self.shelf.list_sandboxes(section)
-            found += ((TaskKey(JOBS, TaskId(path.parent.name)), path) for path in paths)
-        return found
-
-    def all_launches(self) -> list[tuple[TaskKey, Path]]:
-        """Return the sandboxes that are not on the shelf, in launch order for each task."""
+    def list_records_of_job(self, job: JobName) -> list[SandboxRecord]:
+        """Return the sandboxes of all jobs with a name."""
         return [
-            (key, path)
-            for key, runs in list(self._launches.items())
-            for _, path in sorted(runs.items())
+            record
+            for record in self.list_all()
+            if record.key.framework_id == JOBS and name_of_job(record.key.task_id) == job
         ]
 
-    def find_run(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path | None:
-        """Return the sandbox of one launch, or None if it does not exist."""
-        path = self.path(agent_id, key, fence)
-        if path in self._records:
-            return path
-        return self.shelf.find(key.task_id).get(fence) if key.framework_id == JOBS else None
+    def list_all(self) -> list[SandboxRecord]:
+        """Return all sandboxes, in launch order."""
+        return sorted(self._records.copy().values(), key=lambda record: record.fence)
+
+    @contextmanager
+    def pin(self, record: SandboxRecord) -> Iterator[bool]:
+        """Yield whether a sandbox is unsealed. If so, its results are not deleted meanwhile."""
+        with self._lock:
+            record.reader_count += 1
+        try:
+            yield record.stage is not Stage.SEALED
+        finally:
+            with self._lock:
+                record.reader_count -= 1
 
     def find_record(self, sandbox: Path) -> SandboxRecord | None:
         return self._records.get(sandbox)
@@ -284,11 +299,21 @@ class Sandboxes:
 
     def mark_partial(self, key: TaskKey, fence: int) -> None:
         """Remember that a launch is being stopped for its files. This blocks."""
-        path = self.find(key, fence)
-        if path is not None and (record := self._records.get(path)):
+        if record := self._launches.get(key, {}).get(fence):
             record.has_partial_files = True
             with suppress(OSError):  # An empty file needs no block, but it needs an inode.
-                write_sidecar(path, Sidecar.PARTIAL, b"")
+                write_sidecar(record.path, Sidecar.PARTIAL, b"")
+
+    def mark_finished(
+        self, launch: LaunchId, *, is_stored: bool, has_failed: bool
+    ) -> SandboxRecord | None:
+        """Remember how a task has ended, and return its sandbox if it has one."""
+        record = self._launches.get(launch.key, {}).get(launch.fence)
+        if record is not None:
+            record.is_finished = True
+            record.is_stored = is_stored
+            record.has_failed = has_failed
+        return record
 
     def release(
         self,
@@ -305,8 +330,10 @@ class Sandboxes:
             if not self.is_complete.is_set():
                 self._released_early[self.path(agent_id, key, fence)] = (is_stored, has_failed)
             return
-        self._newly_released.append(path)
         record = self._records[path]
+        if record.stage is Stage.LOG:
+            self._newly_released.append(path)
+        record.is_finished = True
         record.since_ms = monotonic_ms()
         record.is_stored = is_stored
         record.has_failed = has_failed
@@ -314,9 +341,13 @@ class Sandboxes:
 
     def take_released(self) -> list[SandboxRecord]:
         """Return the sandboxes that were released since the last call, oldest first."""
-        released = self._released
-        self._released = []
-        return released
+        return [self._released.popleft() for _ in range(len(self._released))]
+
+    def adopt(self, record: SandboxRecord) -> None:
+        """Add a sandbox whose task finished before the agent started. Any thread may call it."""
+        record.is_finished = record.is_recovered = True
+        self._register(record)
+        self._released.append(record)
 
     async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Find the sandboxes from before a restart, and release those that are not `held`."""
@@ -327,15 +358,16 @@ class Sandboxes:
                 continue  # It was created meanwhile.
             self._register(record)
             if record.path in self._released_early:
+                record.is_finished = True
                 record.since_ms = monotonic_ms()
                 record.is_stored, record.has_failed = self._released_early[record.path]
                 self._released.append(record)
             elif (record.key, record.fence) in held:
                 self._live[record.key, record.fence] = record.path
             else:
-                record.is_recovered = True
+                record.is_finished = record.is_recovered = True
                 found.append(record)
-        self._released[:0] = found
+        self._released.extendleft(reversed(found))
         self._released_early.clear()
         self.is_complete.set()
 
@@ -346,43 +378,12 @@ class Sandboxes:
     def forget(self, record: SandboxRecord) -> None:
         """Stop serving a sandbox, before it is deleted."""
         with self._lock:
+            record.is_forgotten = True
             del self._records[record.path]
             found = self._launches.get(record.key, {})
             found.pop(record.fence, None)
             if not found:
                 self._launches.pop(record.key, None)
-
-    @contextmanager
-    def reading(self, job: JobName, numbers: Container[int] | None) -> Iterator[None]:
-        """Keep the sandboxes of these instances, or with None of all, from moving to the shelf."""
-        with self._removal_lock:
-            self._reads.append((job, numbers))
-        try:
-            yield
-        finally:
-            self._reads.remove((job, numbers))
-
-    def shelve(self, record: SandboxRecord, section: Section) -> bool:
-        """Move a released sandbox to an existing section, and return whether that was possible."""
-        number = InstanceId.parse(record.key.task_id).number
-        runs = record.path.parent
-        with self._removal_lock:
-            is_read = any(
-                job == section.job and (numbers is None or number in numbers)
-                for job, numbers in list(self._reads)
-            )
-            is_creating = any(launch.key == record.key for launch in list(self._creating))
-            if is_read or is_creating or len(self._launches[record.key]) > 1:
-                return False
-            try:
-                # One rename takes the sidecars along, even through a crash.
-                os.rename(runs, f"{self.shelf.path_of(section)}/{record.key.task_id}")
-            except OSError:
-                return False
-            self.forget(record)
-            with suppress(OSError):
-                os.rmdir(runs.parent)
-        return True
 
     @contextmanager
     def lock_task(self, key: TaskKey) -> Iterator[bool]:
@@ -394,43 +395,59 @@ class Sandboxes:
     def _register(self, record: SandboxRecord) -> None:
         with self._lock:
             self._records[record.path] = record
-            self._launches.setdefault(record.key, {})[record.fence] = record.path
+            self._launches.setdefault(record.key, {})[record.fence] = record
 
     def _scan(self) -> list[SandboxRecord]:
         """Return the sandboxes on disk, oldest first."""
         self.clock.load(self.root / _CLOCK_FILE)
         found: list[SandboxRecord] = []
+        unmarked: list[SandboxRecord] = []
         for runs in self.root.glob("*/frameworks/*/executors/*/runs"):
             executor = runs.parent
             key = TaskKey(FrameworkId(executor.parent.parent.name), TaskId(executor.name))
             with suppress(FileNotFoundError):  # An operator is deleting it.
                 names = set(os.listdir(runs))
-                found += (_read_record(key, run, names, self.clock) for run in _runs_in(runs))
-        jobs = (record for record in found if record.key.framework_id == JOBS)
-        old = (
-            record
-            for record in jobs
-            if (record.key, record.fence) not in self._creating and record.path not in self._records
-        )
-        self._on_found([record.path for record in old])
+                for run in _runs_in(runs):
+                    record = read_record(key, Path(run.path), names, self.clock)
+                    if (key, record.fence) in self._creating or record.path in self._records:
+                        continue
+                    is_marked = key.framework_id != JOBS or self._read_stage(record, names)
+                    (found if is_marked else unmarked).append(record)
+        found += self._convert(unmarked)
         return sorted(found, key=lambda record: (record.since_ms, record.fence))
 
+    def _read_stage(self, record: SandboxRecord, names: Container[str]) -> bool:
+        """Set the stage of a job's sandbox, and return whether its sidecars name one."""
+        if f"{record.fence}{Sidecar.SEALED}" in names:
+            record.stage = Stage.SEALED
+        elif f"{record.fence}{Sidecar.LAUNCH}" in names:
+            stages = {_SERVICE: Stage.LOG, self._launch_mark: Stage.OPEN}
+            mark = os.readlink(f"{record.path}{Sidecar.LAUNCH}")
+            record.stage = stages.get(mark, Stage.INTERRUPTED)
+        else:
+            return False
+        return True
 
-def _read_record(
-    key: TaskKey, run: os.DirEntry[str], names: Collection[str], clock: FileClock
-) -> SandboxRecord:
-    path = Path(run.path)
-    has_owner = run.name + Sidecar.USER in names or run.name + Sidecar.OWNER in names
+
+def _format_launch(incarnation: str) -> str:
+    """Return the target of `Sidecar.LAUNCH`. It is short enough to fit into an inode."""
+    return hashlib.blake2b(incarnation.encode(), digest_size=8).hexdigest()
+
+
+def read_record(key: TaskKey, path: Path, names: Container[str], clock: FileClock) -> SandboxRecord:
+    """Describe a sandbox from before the agent's start, given the names beside it."""
+    has_owner = path.name + Sidecar.USER in names or path.name + Sidecar.OWNER in names
     return SandboxRecord(
         key=key,
-        fence=int(run.name),
+        fence=int(path.name),
         path=path,
         owner=owner_of(path) if has_owner else "",
-        since_ms=clock.to_monotonic(run.stat(follow_symlinks=False).st_mtime),
-        has_input=run.name + Sidecar.INPUT in names,
-        is_stored=run.name + Sidecar.STORED in names,
-        has_partial_files=run.name + Sidecar.PARTIAL in names,
-        has_failed=run.name + Sidecar.FAILED in names,
+        since_ms=clock.to_monotonic(path.lstat().st_mtime),
+        has_input=path.name + Sidecar.INPUT in names,
+        is_stored=path.name + Sidecar.STORED in names,
+        has_partial_files=path.name + Sidecar.PARTIAL in names,
+        has_failed=path.name + Sidecar.FAILED in names,
+        is_from_earlier_process=True,
     )
 
 
@@ -487,7 +504,7 @@ _OWNER_BYTES_MAX: Final = 4096
 def is_of_job(sandbox: Path) -> bool:
     """Return whether a sandbox belongs to a job, even if the collector has just forgotten it."""
     framework_id, _executors, _task_id, _runs, _fence = sandbox.parts[-5:]
-    return framework_id == JOBS or is_shelved(sandbox)
+    return framework_id == JOBS
 
 
 def record_owner(sandbox: Path, owner: str) -> None:

@@ -12,7 +12,6 @@ from typing import Final
 
 import structlog
 
-from trimast.agent.sandbox.contents import Sidecar
 from trimast.agent.sandbox.sandboxes import PRIVATE, Sandboxes, SandboxRecord
 
 log = structlog.get_logger()
@@ -33,9 +32,9 @@ def move_to_trash(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> s
             path = sandbox.path if has_other_runs else sandbox.path.parent.parent
             move_tree_to_trash(sandboxes.root, path, f"{batch}.{number}")
         if has_other_runs:
-            for sidecar in Sidecar:
+            for sidecar in sandbox.path.parent.glob(f"{sandbox.fence}.*"):
                 with suppress(OSError):
-                    os.unlink(f"{sandbox.path}{sidecar}")
+                    sidecar.unlink()
     # The path of a sandbox ends with FRAMEWORK/executors/TASK/runs/RUN.
     for executors in {sandbox.path.parents[2] for sandbox in forgotten}:
         with suppress(OSError):  # The framework has other tasks.

@@ -21,14 +21,13 @@ from trimast.agent.core.log_effects import (
 )
 from trimast.agent.core.state import AgentState
 from trimast.agent.mesos.executor_streams import ExecutorStreams
-from trimast.agent.results.copier import ResultCopier
+from trimast.agent.packs.holder import Holder
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.containerizer import Containerizer
 from trimast.agent.runtime.prober import Prober
 from trimast.agent.runtime.uses.routes import ServiceRoutes
 from trimast.agent.sandbox.disk_usage import DiskLimits
-from trimast.agent.sandbox.result_checker import ResultChecker
 from trimast.agent.sandbox.sandboxes import Sandboxes, write_time_limit
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server.job_metrics import JobMetrics
@@ -67,6 +66,7 @@ class EffectPerformer:
     """Executes the effects of the agent's core.
 
     Args:
+        seal: Called with the task of a job that has finished.
         on_admitted: Called when a master has registered the agent.
         on_end: Called with the exit code when the agent must exit.
     """
@@ -86,8 +86,8 @@ class EffectPerformer:
         prober: Prober,
         uploader: Uploader,
         manifests: ManifestWriter,
-        result_checker: ResultChecker,
-        copier: ResultCopier,
+        holder: Holder,
+        seal: Callable[[TaskKey], None],
         disk_limits: DiskLimits,
         volumes: Volumes,
         routes: ServiceRoutes,
@@ -107,8 +107,8 @@ class EffectPerformer:
         self._prober = prober
         self._uploader = uploader
         self._manifests = manifests
-        self._result_checker = result_checker
-        self._copier = copier
+        self._holder = holder
+        self._seal = seal
         self._disk_limits = disk_limits
         self._volumes = volumes
         self._routes = routes
@@ -177,9 +177,9 @@ class EffectPerformer:
             case fx.FetchCheckpoint():
                 self._checkpoints.fetch(effect)
             case fx.FetchResults():
-                self._copier.start(effect.link_id, effect.order)
+                self._holder.copy_soon(effect.link_id, effect.order, self._link.send)
             case fx.CheckResults(link_id=link_id):
-                self._result_checker.verify_soon(
+                self._holder.verify_soon(
                     effect.question,
                     lambda lost: self._link.send(agent_link.ResultsVerified(link_id, lost)),
                 )
@@ -279,6 +279,8 @@ class EffectPerformer:
                 if effect.reason is StatusReason.CONTAINER_LIMITATION_MEMORY:
                     self._metrics.memory_exceeded.inc()
                 self._job_metrics.on_task_finished(effect)
+                if effect.key.framework_id == JOBS and effect.key in self._state.tasks:
+                    self._seal(effect.key)
             case LogReportsAcknowledged():
                 self._metrics.taken.inc(effect.reports)
             case _:

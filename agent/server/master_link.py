@@ -19,13 +19,14 @@ from trimast.agent.server.link_codec import OrderDecoder, message_to_protos, rep
 from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.agent.server.standby_streams import Invitation, StandbyStreams
 from trimast.agent.server.tls_diagnosis import diagnose_tls
-from trimast.link.orders import CHECKPOINT_ID
+from trimast.link.orders import CHECKPOINT_ID, HELD_COPIES
 from trimast.link.reports import ROUND_REPORT
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
     AgentRejected,
     Goodbye,
+    HeldCopies,
     LinkId,
     MessageFromExecutor,
     Pong,
@@ -197,8 +198,7 @@ class MasterLink:
         if reply is None or len(reply.is_running) != len(launches):
             return None
         unfetched = chain(reply.is_unfetched, repeat(True))  # Only the leader releases results.
-        indexes = chain(reply.job_index, repeat(None))
-        return list(map(JobNeed, reply.is_running, unfetched, indexes, strict=False))
+        return list(map(JobNeed, reply.is_running, unfetched, strict=False))
 
     async def find_checkpoints(
         self, agent_id: AgentId, ids: Sequence[CheckpointId]
@@ -214,6 +214,17 @@ class MasterLink:
         if reply is not None and len(reply.needs) == len(ids):
             return list(reply.needs)
         return None
+
+    async def give_up_copies(self, agent_id: AgentId, copies: HeldCopies) -> HeldCopies | None:
+        """Return those of some copies that this agent may delete; None if no leader responds."""
+        if self._invitation is None or not self._is_welcomed:
+            return None
+        request = agent_link_pb2.GiveUpCopiesRequest(
+            agent_id=agent_id, copies=HELD_COPIES.write(copies)
+        )
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+        reply = await _await_reply(stub.GiveUpCopies(request, timeout=REQUEST_TIMEOUT_S))
+        return None if reply is None else HELD_COPIES.read(reply)
 
     async def renew_lease(
         self, agent_id: AgentId, launches: Sequence[LaunchId]

@@ -7,17 +7,16 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from trimast.agent.checkpoints.route import parse_checkpoint_id, send_checkpoint
-from trimast.agent.checkpoints.storage import CheckpointStorage
-from trimast.agent.sandbox.file_routes import BadQuery
-from trimast.agent.sandbox.output_routes import OutputRoutes, query_number
+from trimast.agent.packs.file_routes import BadQuery
+from trimast.agent.packs.output_routes import OutputRoutes, query_number
+from trimast.agent.packs.transfer import TransferRoutes, parse_checkpoint_id
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import RulesMissing, Unidentified, acting_for, working_for
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead
 from trimast.net.server.http_guard import certificate_of
 from trimast.net.server.http_server import json_error
-from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_FILES_PATH
+from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_FILES_PATH, PEER_RECORDS_PATH
 
 if TYPE_CHECKING:  # See `guard.py`.
     from trimast.auth.identification import Identifier
@@ -27,19 +26,25 @@ PERMIT_S: Final = 10.0
 
 AuthorizeInput = Callable[[InputRead], Awaitable[str | None]]
 """See `MasterLink.authorize_input`."""
+_Send = Callable[[web.Request, str | None], Awaitable[web.StreamResponse]]
+"""Serves a request that may read the files of this owner."""
 
 
 class PeerRoute:
-    """The route for other agents. They have no permissions, so it checks its callers itself."""
+    """The route for other agents. They have no permissions, so it checks its callers itself.
+
+    Args:
+        identifier: None in a cluster without certificates, and so without owners.
+    """
 
     def __init__(
         self,
-        identifier: Identifier,
+        identifier: Identifier | None,
         authorize: AuthorizeInput,
         outputs: OutputRoutes,
-        checkpoints: CheckpointStorage,
+        transfers: TransferRoutes,
     ) -> None:
-        self._checkpoints = checkpoints
+        self._transfers = transfers
         self._identifier = identifier
         self._authorize = authorize
         self._outputs = outputs
@@ -47,12 +52,19 @@ class PeerRoute:
         self._permits_expire_s = 0.0
 
     def mount(self, app: web.Application) -> None:
-        app.router.add_get(PEER_FILES_PATH, self._read)
-        app.router.add_get(PEER_CHECKPOINT_PATH, partial(self._read, is_checkpoint=True))
+        for path, send in (
+            (PEER_FILES_PATH, self._outputs.send_results),
+            (PEER_RECORDS_PATH, self._transfers.send_records),
+            (PEER_CHECKPOINT_PATH, self._transfers.send_checkpoint),
+        ):
+            is_checkpoint = path == PEER_CHECKPOINT_PATH
+            app.router.add_get(path, partial(self._read, send=send, is_checkpoint=is_checkpoint))
 
     async def _read(
-        self, request: web.Request, *, is_checkpoint: bool = False
+        self, request: web.Request, *, send: _Send, is_checkpoint: bool
     ) -> web.StreamResponse:
+        if self._identifier is None:
+            return await send(request, None)
         certificate = certificate_of(request)
         if certificate is None:
             return json_error(401, "this route needs the certificate of an agent")
@@ -84,9 +96,7 @@ class PeerRoute:
                 return json_error(403, refusal)
             record_read(what, owner)
         with working_for(owner):
-            if is_checkpoint:
-                return await send_checkpoint(self._checkpoints, request)
-            return await self._outputs.send_results(request, index, owner)
+            return await send(request, owner)
 
     async def _find_permit(self, read: InputRead) -> str | None:
         """Return the owner of the job if the read is allowed. Raises ConnectionError."""

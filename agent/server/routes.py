@@ -1,7 +1,6 @@
 """Sets up the agent's HTTP routes, and serves its health and state."""
 
 from collections.abc import Callable, Mapping
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,8 +10,6 @@ from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.auth.owners import RequestOwners
-from trimast.agent.checkpoints.route import send_checkpoint
-from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.config import ALWAYS, ONLY_ON_LOOPBACK, AgentConfig
 from trimast.agent.core.events import AgentEvent
 from trimast.agent.core.executors.executor import Executor
@@ -27,13 +24,15 @@ from trimast.agent.mesos.metrics import MetricsSnapshot
 from trimast.agent.mesos.nested_calls import NestedCalls
 from trimast.agent.mesos.nested_containers import NestedContainers, Parents
 from trimast.agent.mesos.operator_api import OperatorApi
+from trimast.agent.packs.file_routes import FilesApi
+from trimast.agent.packs.files import PathLookup
+from trimast.agent.packs.output_routes import OnDamaged, OutputRoutes
+from trimast.agent.packs.reader import Reader
+from trimast.agent.packs.sealer import Sealer
+from trimast.agent.packs.transfer import TransferRoutes
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.task_ports import TaskPorts
-from trimast.agent.sandbox.checksums import Verify
-from trimast.agent.sandbox.file_routes import FilesApi
-from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import LogRotation
-from trimast.agent.sandbox.output_routes import OutputRoutes, Run
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
 from trimast.agent.server.forward_routes import ForwardHandler
@@ -51,7 +50,6 @@ from trimast.model.agent import GpuUsage
 from trimast.model.ids import JobName
 from trimast.net.server.http_server import json_error
 from trimast.net.server.origin_checks import CrossSiteGuard, HostNames
-from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_FILES_PATH
 from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
@@ -71,12 +69,11 @@ def add_routes(
     masters: Callable[[], tuple[str, ...]],
     leader_host: Callable[[], str],
     containerizer: LauncherContainerizer,
-    sandboxes: Sandboxes,
-    checkpoints: CheckpointStorage,
+    reader: Reader,
+    sealer: Sealer,
     logs: LogRotation,
-    verify: Verify,
     explain_deletion: Callable[[JobName, int], str],
-    on_damaged: Callable[[list[Run]], object],
+    on_damaged: OnDamaged,
     metrics: AgentMetrics,
     read_gpus: Callable[[], Mapping[str, GpuUsage]],
     registry: CollectorRegistry,
@@ -100,27 +97,23 @@ def add_routes(
     names = HostNames(config.http_host, (config.hostname, *config.host_names))
     CrossSiteGuard(names, config.jsonp_origins).mount(app)
     add_health_routes(app, state)
-    paths = PathLookup(sandboxes, work_dir)
-    access.guard(app, registry, RequestOwners(sandboxes, paths))
+    sandboxes = reader.sandboxes
+    paths = PathLookup(reader, work_dir)
+    access.guard(app, registry, RequestOwners(paths))
     outputs = OutputRoutes(
-        sandboxes,
-        logs.lock,
+        reader,
         hold=logs.hold,
         explain_deletion=explain_deletion,
-        verify=verify,
         on_damaged=on_damaged,
     )
     outputs.mount(app)
-    if access.identifier is not None:
-        PeerRoute(access.identifier, authorize_input, outputs, checkpoints).mount(app)
-    else:
-        app.router.add_get(PEER_CHECKPOINT_PATH, partial(send_checkpoint, checkpoints))
-        app.router.add_get(PEER_FILES_PATH, outputs.send_to_any_peer)
+    transfers = TransferRoutes(reader, sealer)
+    PeerRoute(access.identifier, authorize_input, outputs, transfers).mount(app)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage, read_gpus)
     add_isolation_route(app, containerizer.isolation)
-    FilesApi(paths, logs.lock, verify).mount(app)
+    FilesApi(paths).mount(app)
     flags = flags_of(config, SECRET_SETTINGS)
     flags |= {"work_dir": str(work_dir), "port": str(config.http_port)}
     snapshot = MetricsSnapshot(
@@ -148,7 +141,7 @@ def add_routes(
         metrics=snapshot.take,
         renderer=renderer,
         usage=containerizer.usage,
-        files=FileCalls(paths, logs.lock, verify),
+        files=FileCalls(paths),
         nested=nested,
         nested_calls=NestedCalls(
             nested,

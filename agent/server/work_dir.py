@@ -51,8 +51,8 @@ class WorkDir:
         return self.path / "caches"
 
     @property
-    def checkpoints(self) -> Path:
-        return self.path / "checkpoints"
+    def packs(self) -> Path:
+        return self.path / "packs"
 
     @property
     def logs(self) -> Path:

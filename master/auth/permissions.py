@@ -32,6 +32,7 @@ FOR_AGENTS: Final = frozenset(
         "/trimast.v1.RunningJobs/AwaitGang",
         "/trimast.v1.RunningJobs/FindCheckpoints",
         "/trimast.v1.RunningJobs/FindVolume",
+        "/trimast.v1.RunningJobs/GiveUpCopies",
         "/trimast.v1.RunningJobs/JoinRound",
         "/trimast.v1.RunningJobs/RenewLease",
     }

@@ -62,7 +62,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_update_requested,
     on_teardown_requested,
 )
-from trimast.master.leader.holders.checkpoints import on_checkpoint_copied, schedule_round
+from trimast.master.leader.holders.checkpoints import on_checkpoint_copied
 from trimast.master.leader.holders.result_audit import on_results_verified
 from trimast.master.leader.holders.results import on_results_copied, on_results_damaged
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
@@ -104,7 +104,6 @@ class Leader:
             case ev.CommandDecided():
                 notice_new_manifests(state.retention, now_ms)
                 schedule_eviction(state, now_ms)
-                schedule_round(state.copies, now_ms)
                 schedule_survey(state, now_ms)
                 state.jobs.reservations.needs_review = True
                 hold = note_outcome(state, event, now_ms)

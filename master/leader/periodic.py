@@ -51,8 +51,7 @@ class PeriodicTask(IntEnum):
     WRITE_MANIFESTS = auto()
     FORGET_DEAD_AGENTS = auto()
     RESUME_JOBS = auto()
-    COPY_CHECKPOINTS = auto()
-    COPY_RESULTS = auto()
+    MAKE_COPIES = auto()
     SPREAD_SERVICES = auto()
     COVER_AGENTS = auto()
     ROUTE_SERVICES = auto()
@@ -68,8 +67,7 @@ ON_DEMAND: Final = {
     PeriodicTask.RESUME_JOBS,
     PeriodicTask.WRITE_MANIFESTS,
     PeriodicTask.FORGET_DEAD_AGENTS,
-    PeriodicTask.COPY_CHECKPOINTS,
-    PeriodicTask.COPY_RESULTS,
+    PeriodicTask.MAKE_COPIES,
     PeriodicTask.SPREAD_SERVICES,
     PeriodicTask.COVER_AGENTS,
     PeriodicTask.ROUTE_SERVICES,

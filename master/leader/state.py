@@ -4,15 +4,14 @@ from collections import Counter
 from functools import partial
 
 from trimast.master.leader.agents.state import AgentSessions
-from trimast.master.leader.checkpoints.memory import EvacuationMemory
 from trimast.master.leader.context import LeaderContext, SharedParts
 from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.frameworks.state import Frameworks
 from trimast.master.leader.holders.state import Copies
 from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.pools.state import Pools
-from trimast.master.leader.results.copies import ResultCopies
 from trimast.master.leader.results.state import Retention
+from trimast.master.leader.results.transfers import Transfers
 from trimast.master.leader.scheduler.memory.reservations import Reservations
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
@@ -41,23 +40,22 @@ class LeaderState(LeaderContext):
         self.failures = FailureMemory()
         self.past_usage: dict[tuple[str, str], Counter[str]] = {}
         self.days_to_count: list[int] = []
-        self.evacuation = EvacuationMemory()
-        self.result_copies = ResultCopies()
+        self.transfers = Transfers()
 
         reservations = Reservations()
         self.retention = Retention(shared)
         self.frameworks = Frameworks(shared, reservations.by_agent)
-        self.jobs = JobScheduler(shared, self.frameworks, self.result_copies, reservations)
+        self.jobs = JobScheduler(shared, self.frameworks, self.transfers, reservations)
         self.sessions = AgentSessions(
             shared, self.frameworks, self.jobs, self.retention, self.failures
         )
-        self.copies = Copies(shared, self.jobs, self.result_copies, self.evacuation)
+        self.copies = Copies(shared, self.jobs, self.transfers)
         self.pools = Pools(
             shared,
             sessions=self.sessions,
             jobs=self.jobs,
             retention=self.retention,
-            evacuation=self.evacuation,
+            transfers=self.transfers,
             failures=self.failures,
         )
 

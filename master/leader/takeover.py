@@ -10,7 +10,6 @@ from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
 from trimast.master.leader.context import LeaderClock, SharedParts
-from trimast.master.leader.holders.checkpoints import schedule_round
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.results.copy_schedule import schedule_survey
 from trimast.master.leader.results.eviction import schedule_eviction
@@ -115,7 +114,6 @@ def _inherit_jobs(state: LeaderState, now_ms: int) -> None:
     begin_inheritance(state.jobs, now_ms)
     notice_new_manifests(state.retention, now_ms)
     schedule_eviction(state, now_ms)
-    schedule_round(state.copies, now_ms)
     schedule_survey(state, now_ms)
     for agent in state.registry.agents.values():
         if agent.last_port:

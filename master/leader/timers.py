@@ -35,15 +35,17 @@ from trimast.master.leader.frameworks.subscription import (
     retire_tasks_of_removed,
     send_heartbeats,
 )
-from trimast.master.leader.holders.checkpoints import copy_checkpoints
+from trimast.master.leader.holders.checkpoints import survey_checkpoints
+from trimast.master.leader.holders.controller import Run, make_copies
 from trimast.master.leader.holders.result_audit import audit_results
-from trimast.master.leader.holders.results import copy_results
+from trimast.master.leader.holders.results import examine_changed, survey_results
 from trimast.master.leader.jobs.cron import run_cron_jobs
 from trimast.master.leader.jobs.stops import stop_instances
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import scale_pools
 from trimast.master.leader.results.eviction import evict_jobs
 from trimast.master.leader.results.manifests import write_manifests
+from trimast.master.leader.results.transfers import Pass, Transfers
 from trimast.master.leader.roles import count_past_usage
 from trimast.master.leader.scheduler.inherited_jobs import resume_jobs
 from trimast.master.leader.scheduler.offer_reclaim import reclaim_offers
@@ -140,8 +142,7 @@ def bind_periodic_tasks(state: LeaderState) -> Handlers:
         PeriodicTask.STOP_INSTANCES: partial(stop_instances, state.jobs),
         PeriodicTask.REPLACE_LOST_INSTANCES: partial(replace_lost_instances, state.sessions),
         PeriodicTask.DRAIN_AGENTS: partial(drain_agents, state.sessions),
-        PeriodicTask.COPY_CHECKPOINTS: partial(copy_checkpoints, state.copies),
-        PeriodicTask.COPY_RESULTS: partial(copy_results, state.copies),
+        PeriodicTask.MAKE_COPIES: partial(make_copies, state.copies, _list_passes(state.transfers)),
         PeriodicTask.ADOPT_RULES: partial(adopt_rules, state),
         PeriodicTask.FORGET_DEAD_AGENTS: partial(forget_dead_agents, state.sessions),
         PeriodicTask.REMOVE_AGENTS: partial(remove_agents, state.sessions),
@@ -150,3 +151,11 @@ def bind_periodic_tasks(state: LeaderState) -> Handlers:
         PeriodicTask.RESUME_ACCEPTS: partial(resume_paused, state.frameworks),
         PeriodicTask.RESOLVE_DIFFERENCES: partial(resolve_differences, state),
     }
+
+
+def _list_passes(transfers: Transfers) -> list[tuple[Pass, Run]]:
+    return [
+        (transfers.changed_jobs, examine_changed),
+        (transfers.result_survey, survey_results),
+        (transfers.checkpoint_survey, survey_checkpoints),
+    ]

@@ -195,14 +195,14 @@ def _result_metrics(leader: LeaderState | None) -> Iterator[Metric]:
     )
     if leader is not None:
         for cause in Cause:
-            scarce.add_metric([cause], len(leader.result_copies.scarce.get(cause, ())))
+            scarce.add_metric([cause], len(leader.transfers.scarce.get(cause, ())))
         for user, count in count_filled_disks(leader).items():
             filled.add_metric([user], count)
     yield from (scarce, filled)
     yield make_gauge(
         "trimast_master_jobs_with_scarce_checkpoints",
         "Jobs with a checkpoint that needs a second holder, for which no agent is eligible.",
-        0 if leader is None else len(leader.evacuation.without_target),
+        0 if leader is None else len(leader.transfers.without_target),
     )
 
 

@@ -11,8 +11,8 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from trimast.master.leader.checkpoints.queries import count_round_members, is_in_transit
 from trimast.master.leader.events import RoundCompleted
+from trimast.master.leader.results.checkpoints import count_round_members, is_in_transit
 from trimast.master.registry.checkpoints.rounds import MemberCopy, RecordCopyRound
 from trimast.master.server.leadership import ActiveLeader
 from trimast.model.ids import JOBS, AgentId, JobName, TaskKey
@@ -98,7 +98,7 @@ class CopyRounds:
         return current.round_ms if await current.listed.wait() else 0
 
     async def _gather(self, team: _Team, size: int, report: RoundReport) -> int:
-        if is_in_transit(self.leader.state.evacuation, report.id):
+        if is_in_transit(self.leader.state.transfers, report.id):
             return 0
         new = self._gathering.get(team)
         if new is None or not new.ready.is_open:

@@ -17,6 +17,7 @@ from trimast.master.leader.events import (
     PauseRequested,
 )
 from trimast.master.registry.access.auth import RecordAction
+from trimast.master.registry.command import Command
 from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
 from trimast.master.server.leadership import ActiveLeader
@@ -96,6 +97,11 @@ class OperatorRequests:
         number = next(self._numbers)
         event = CommandRequested(number, RecordOutcome(outcome), client_request=request)
         return await self._submit_and_wait(leader, number, event)
+
+    async def commit_own(self, leader: ActiveLeader, command: Command) -> RespondToOperator:
+        """Commit a command that the leader has decided on itself. Raises LeadershipLost."""
+        number = next(self._numbers)
+        return await self._submit_and_wait(leader, number, CommandRequested(number, command))
 
     async def _submit_and_wait(
         self, leader: ActiveLeader, number: int, event: LeaderEvent

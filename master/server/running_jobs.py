@@ -1,14 +1,16 @@
 """The gRPC service that tells agents which results, checkpoints and attempts are needed."""
 
+from contextlib import suppress
 from typing import Any, Final
 
 import grpc.aio
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
-from trimast.link.orders import CHECKPOINT_ID
+from trimast.link.orders import CHECKPOINT_ID, HELD_COPIES
 from trimast.link.reports import ROUND_REPORT
-from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
+from trimast.master.leader.holders.yielding import plan_yield, select_given_up
+from trimast.master.leader.results.checkpoints import find_need, find_readable_checkpoints
 from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.leader.scheduler.leases import can_renew, still_counts
 from trimast.master.leader.state import LeaderState
@@ -19,13 +21,14 @@ from trimast.master.server.gang_starts import GangStarts
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.model.agent_link import CopyResults
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.checkpoints import CheckpointNeed
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.results import InputRead
 from trimast.model.jobs.volumes import VolumeKey
-from trimast.model.releases import FeatureGate
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc
 
@@ -33,7 +36,8 @@ LAUNCHES_MAX: Final = 1_000
 
 
 class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
-    def __init__(self, leader_check: LeaderCheck) -> None:
+    def __init__(self, leader_check: LeaderCheck, requests: OperatorRequests) -> None:
+        self._requests = requests
         self._leader_check = leader_check
         self._rounds: CopyRounds | None = None
         self._gangs = GangStarts()
@@ -54,14 +58,10 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
             await self._leader_check.redirect(context)
         registry = leader.state.registry
         launches = [(JobName(launch.job), launch.fence) for launch in request.launches]
-        reply = pb.FindRunningReply(
+        return pb.FindRunningReply(
             is_running=[registry.jobs.is_producing(*launch) for launch in launches],
             is_unfetched=[keeps_results_of(registry, *launch) for launch in launches],
         )
-        if registry.follows(FeatureGate.KEEP_RESULTS):
-            jobs = (registry.jobs.find(name) for name, _fence in launches)
-            reply.job_index.extend(0 if job is None else job.index for job in jobs)
-        return reply
 
     async def AuthorizeInput(  # noqa: N802 - gRPC's name
         self, request: pb.AuthorizeInputRequest, context: grpc.aio.ServicerContext[Any, Any]
@@ -72,7 +72,7 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         read = InputRead(request.agent_id, request.key, request.job, request.index)
         if request.HasField("checkpoint_of"):
             read = replace(read, checkpoint_of=request.checkpoint_of)
-            job = find_readable_checkpoints(leader.state.registry, leader.state.evacuation, read)
+            job = find_readable_checkpoints(leader.state.registry, leader.state.transfers, read)
         else:
             job = _find_copied(leader.state, read) or find_readable_input(
                 leader.state.registry, read
@@ -94,13 +94,29 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         rounds = self._rounds_of(leader)
         reply = pb.FindCheckpointsReply()
         for checkpoint_id in map(CHECKPOINT_ID.read, request.ids):
-            need = find_need(
-                leader.state.registry, leader.state.evacuation, agent_id, checkpoint_id
-            )
+            need = find_need(leader.state.registry, leader.state.transfers, agent_id, checkpoint_id)
             if need is CheckpointNeed.OBSOLETE and rounds.is_pending(checkpoint_id):
                 need = CheckpointNeed.NEEDED
             reply.needs.append(need)
         return reply
+
+    async def GiveUpCopies(  # noqa: N802 - gRPC's name
+        self, request: pb.GiveUpCopiesRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.HeldCopies:
+        leader = await self._leader_check.leader_or_redirect(context)
+        agent_id = await _require_own_id(request.agent_id, context)
+        if len(request.copies.results) + len(request.copies.checkpoints) > LAUNCHES_MAX:
+            message = f"copies: at most {LAUNCHES_MAX} are allowed"
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, message)
+        offered = HELD_COPIES.read(request.copies)
+        if command := plan_yield(leader.state.copies, agent_id, offered):
+            with suppress(LeadershipLost):
+                await self._requests.commit_own(leader, command)
+        # A deposed leader may not know that its successor counts on the agent.
+        is_confirmed = await self._leader_check.is_confirmed()
+        if not is_confirmed or self._leader_check.leadership.leader is not leader:
+            await self._leader_check.redirect(context)
+        return HELD_COPIES.write(select_given_up(leader.state.copies, agent_id, offered))
 
     async def JoinRound(  # noqa: N802 - gRPC's name
         self, request: pb.JoinRoundRequest, context: grpc.aio.ServicerContext[Any, Any]
@@ -175,7 +191,8 @@ def _find_copied(state: LeaderState, read: InputRead) -> JobRecord | None:
     job = state.registry.jobs.find(name)
     if job is None or job.index != read.index:
         return None
+    received = state.transfers.list_received(read.agent_id, name, read.index)
     is_known = state.registry.access.knows(IdentityKind.AGENT, read.agent_id, read.key)
-    if is_known and state.result_copies.is_target(read.agent_id, name, read.index):
+    if is_known and any(isinstance(transfer.order, CopyResults) for transfer in received):
         return job
     return None

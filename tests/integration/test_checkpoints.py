@@ -89,9 +89,14 @@ class Training:
     def machine(self) -> Path:
         return next(filter(Path(self.sandbox).is_relative_to, self.cluster.machines))
 
-    def list_copies(self) -> set[Path]:
+    def list_restored(self) -> set[Path]:
         pattern = "*/agent/*/slaves/*/frameworks/jobs/executors/*/runs/[0-9]*/ckpt/embedding"
         return set(self.cluster.directory.glob(pattern))
+
+    def list_copies(self) -> set[int]:
+        """Return the inodes with the largest file, in sandboxes, packs and checkpoints."""
+        files = filter(Path.is_file, self.cluster.directory.glob("*/agent/data/[ps]*/**"))
+        return {file.stat().st_ino for file in files if file.stat().st_size == EMBEDDING_BYTES}
 
     def freeze_in_transfer(self) -> Path:
         """Move the job until its former agent is frozen in the middle, and return that machine."""
@@ -101,12 +106,12 @@ class Training:
         return self.machine
 
     def _try_freeze(self) -> bool:
-        earlier = self.list_copies()
+        earlier = self.list_restored()
         pid = self.cluster.pid(self.machine, "agent")
         self.cluster.run("job", "move", "train.0")
-        assert eventually(lambda: bool(self.list_copies() - earlier), every_s=0.001)
+        assert eventually(lambda: bool(self.list_restored() - earlier), every_s=0.001)
         os.kill(pid, signal.SIGSTOP)
-        [copy] = self.list_copies() - earlier
+        [copy] = self.list_restored() - earlier
         return copy.stat().st_size < EMBEDDING_BYTES // 2
 
 
@@ -167,8 +172,8 @@ def test_a_disturbed_training_run_repeats_no_step_and_ends_with_the_same_weights
     assert ("preempted" in reasons) is is_preempted
     cluster.run("job", "fetch", "train", "results")
     assert (tmp_path / "results/0/ckpt/embedding").stat().st_size == EMBEDDING_BYTES
-    assert eventually(lambda: len(training.list_copies()) == 1)
-    assert eventually(lambda: not any(tmp_path.glob("*/agent/*/checkpoints/[0-9]*")))
+    assert eventually(lambda: len(training.list_copies()) <= 2, retry_on=(FileNotFoundError,))
+    assert eventually(lambda: not any(tmp_path.glob("*/agent/*/packs/.checkpoints/*")))
 
 
 RANK = """

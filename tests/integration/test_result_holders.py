@@ -6,12 +6,18 @@ import random
 import shutil
 import signal
 import tempfile
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster, response_to
+from tests.harness.cluster.joined_cluster import (
+    TOKEN,
+    WAIT_MAX_S,
+    JoinedCluster,
+    read_agent_counter,
+    response_to,
+)
 from tests.harness.conditions import eventually
 
 pytestmark = pytest.mark.timeout(600)
@@ -69,11 +75,8 @@ def origin_of(cluster, name):
     return machine_of(cluster, show(cluster, name)["successes"][0]["agent_id"])
 
 
-def find_files(cluster, job, name):
-    """Return the file on the agent that has run the job, and then its copies."""
-    patterns = (f"*/frameworks/jobs/executors/{job}.*/runs/*[0-9]", f".kept/{job}/*/*/*[0-9]")
-    root = "*/agent/data/slaves"
-    return [file for each in patterns for file in cluster.directory.glob(f"{root}/{each}/{name}")]
+def find_packs(cluster, job, machine="*"):
+    return sorted(cluster.directory.glob(f"{machine}/agent/data/packs/{job}/*"))
 
 
 def check_written(directory, count):
@@ -128,7 +131,8 @@ def test_a_damaged_copy_is_never_served_and_is_replaced(cluster, damage):
         path = f"master {cluster.address(cluster.machines[0])}:5050 /v1/jobs/{name}/outputs"
         [location] = json.loads(response_to(cluster, "ann", path)[1])["locations"]
         first = machine_of(cluster, location["agent_id"])
-        [file] = (path for path in find_files(cluster, name, file_name) if first in path.parents)
+        [*_, pack] = find_packs(cluster, name, first.name)
+        file = (max if file_name == "big" else min)(pack.iterdir(), key=os.path.getsize)
         intact = file.read_bytes()
         if damage == "delete":
             file.unlink()
@@ -136,15 +140,14 @@ def test_a_damaged_copy_is_never_served_and_is_replaced(cluster, damage):
             file.write_bytes(b"X" + intact[1:] if damage == "flip" else intact[:3])
         assert cluster.run("logs", name, user="ann") == "right\n"
         cluster.run("job", "fetch", name, file_name, "--file", file_name, user="ann")
-        assert Path(file_name, "0", file_name).read_bytes() == intact
         assert Path("big/0/big").read_text() == expected
 
-        def is_repaired(file_name=file_name, intact=intact):
-            with suppress(FileNotFoundError):  # The damaged copy is being deleted.
-                copies = [path.read_bytes() for path in find_files(cluster, name, file_name)]
-                return copies == [intact, intact] and show(cluster, name)["scarcity"] is None
+        def is_repaired(first=first, pack=pack):
+            has_new_pack = find_packs(cluster, name, first.name)[-1] != pack
+            return has_new_pack and show(cluster, name)["scarcity"] is None
 
         assert eventually(is_repaired)
+    assert Path("stdout/0/stdout").read_text() == "right\n"
 
 
 def test_no_copy_goes_to_an_agent_that_is_kept_for_another_role(cluster):
@@ -153,10 +156,10 @@ def test_no_copy_goes_to_an_agent_that_is_kept_for_another_role(cluster):
     try:
         finish(cluster, "private", "echo secret")
         assert "no other eligible agent" in cluster.run("job", "show", "private", user="ann")
-        assert len(find_files(cluster, "private", "stdout")) == 1
+        assert eventually(lambda: len(find_packs(cluster, "private")) == 1)
     finally:
         cluster.run("agent", "set", kept, "--roles", "none")
-    assert eventually(lambda: len(find_files(cluster, "private", "stdout")) == 2)
+    assert eventually(lambda: len(find_packs(cluster, "private")) == 2)
 
 
 def test_one_retry_computes_the_lost_inputs_of_inputs_again(cluster):
@@ -164,12 +167,62 @@ def test_one_retry_computes_the_lost_inputs_of_inputs_again(cluster):
     finish(cluster, "second", "cat inputs/first/0/stdout; echo 2", "--input-from", "first")
     finish(cluster, "third", "cat inputs/second/0/stdout; echo 3", "--input-from", "second")
     for name in ("first", "second", "third"):
-        for file in find_files(cluster, name, "stdout"):
+        for file in find_packs(cluster, name):
             file.unlink()
     assert "retry --lost third" in cluster.run("logs", "third", user="ann", code=1)
     cluster.run("job", "retry", "--lost", "third", user="ann")
     cluster.run("job", "wait", "third", user="ann")
     assert cluster.run("logs", "third", user="ann") == "1\n2\n3\n"
+
+
+FRAMES = """
+mkdir -p frames
+step=$(cat ckpt/step 2>/dev/null || echo 0)
+while [ $step -lt 20 ]; do
+    step=$((step + 1))
+    echo $step > frames/$step; echo $step >> metrics.csv; echo step $step; echo $step > ckpt/step
+    [ $step != 12 ] || exit 1
+done
+"""
+
+
+def test_a_resumed_instance_keeps_what_it_has_written(cluster):
+    finish(cluster, "render", FRAMES, "--checkpoint", "ckpt", "--retries", "1")
+    cluster.run("job", "fetch", "render", user="ann")
+    steps = [str(step) for step in range(1, 21)]
+    assert sorted(os.listdir("render/0/frames"), key=int) == steps
+    assert Path("render/0/metrics.csv").read_text().split() == steps
+    assert cluster.run("logs", "render", user="ann").splitlines() == [f"step {n}" for n in steps]
+
+
+def test_the_files_of_a_failed_job_outlive_its_agent_and_arrive_as_written(cluster):
+    script = "echo best > best.pt; chmod 600 best.pt; mkdir empty; exit 3"
+    cluster.run("submit", "--name", "fit", "--retries", "0", "--", "sh", "-c", script, user="ann")
+    cluster.run("job", "wait", "fit", user="ann", code=3)
+    victim = machine_of(cluster, show(cluster, "fit")["failures"][0]["agent_id"])
+    cluster.kill(victim, "agent")
+    try:
+        cluster.run("job", "fetch", "fit", user="ann", code=1)
+        cluster.run("job", "fetch", "fit", "--partial", user="ann")
+    finally:
+        cluster.revive(victim, "agent")
+    assert Path("fit/0/best.pt").read_text() == "best\n"
+    assert Path("fit/0/best.pt").stat().st_mode & 0o777 == 0o600
+    assert Path("fit/0/empty").is_dir()
+
+
+def test_input_reaches_each_agent_once_and_no_reader_changes_it_for_another(cluster):
+    def count_fetched_bytes():
+        series = "trimast_agent_fetch_bytes_total"
+        machines = cluster.machines[1:]
+        return sum(read_agent_counter(cluster, "admin", each, series) for each in machines)
+
+    finish(cluster, "table", "head -c 1000000 /dev/zero > data")
+    before = count_fetched_bytes()
+    reader = "wc -c < inputs/table/0/data; echo more >> inputs/table/0/data"
+    finish(cluster, "readers", reader, "--count", "8", "--input-from", "table")
+    assert cluster.run("logs", "readers", user="ann").split() == 8 * ["1000000"]
+    assert 1_000_000 <= count_fetched_bytes() - before < 2_100_000
 
 
 @pytest.mark.long
@@ -192,8 +245,8 @@ def test_no_result_is_lost_while_agents_and_leaders_are_killed(seed):
                 cluster, choices.choice(show(cluster, name)["successes"])["agent_id"]
             )
             os.kill(cluster.pid(victim, "agent"), signal.SIGKILL)
-            for sandboxes in victim.glob("agent/**/slaves"):
-                shutil.rmtree(sandboxes, ignore_errors=True)
+            for directory in ("slaves", "packs"):
+                shutil.rmtree(victim / "agent/data" / directory, ignore_errors=True)
             if choices.random() < 0.7:
                 cluster.restart_leader()
             cluster.run("job", "wait", name, user="ann")

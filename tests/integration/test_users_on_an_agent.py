@@ -72,9 +72,10 @@ def test_tasks_on_loopback_cannot_read_the_keys_of_the_cluster(agent: SharedAgen
 
 
 def test_a_task_cannot_read_the_sandbox_of_another_user(agent: SharedAgent) -> None:
-    agent.run(USER_A, "writer", "echo marker")
-    command = f"cat {agent.sandbox_of('writer')}/stdout"
-    assert "Permission denied" in agent.run(USER_B, "reader", command)
+    agent.run(USER_A, "writer", "echo marker | tee scratch", outputs=["stdout"])
+    [packs] = agent.directory.glob("machine-*/agent/*/packs")
+    for number, path in enumerate((agent.sandbox_of("writer") / "scratch", packs / "writer")):
+        assert "Permission denied" in agent.run(USER_B, f"reader{number}", f"cat {path}")
 
 
 def test_a_cache_outlives_its_task_and_is_closed_to_other_users(agent: SharedAgent) -> None:
@@ -155,7 +156,7 @@ def test_a_private_image_is_only_for_users_who_can_pull_it(
 
 
 def test_a_volume_that_becomes_a_link_is_not_mounted(agent: SharedAgent) -> None:
-    agent.run(USER_A, "victim", "mkdir out; echo marker > out/file")
+    agent.run(USER_A, "victim", "mkdir out; echo marker > out/file", outputs=["stdout"])
     sandbox = begin_slow_job(agent, "swap", "cat /a/file", image=REAL_IMAGE, volumes=["./a:/a"])
     swap = f"ln -s {agent.sandbox_of('victim')}/out {sandbox}/a"
     assert agent.run(USER_B, "swapper", swap) == ""

@@ -10,12 +10,13 @@ from msgspec import Struct
 
 from tests.harness.releases import RELEASES
 from tests.upgrade.layouts import list_layouts, parse_layouts
+from trimast.agent import migrations
 from trimast.agent.checkpoints import archive
 from trimast.agent.core import records
 from trimast.agent.launcher import journal, messages
 from trimast.agent.launcher.orphans import OrphanExit
 from trimast.agent.runtime.podman.records import ContainerRecord
-from trimast.agent.sandbox import checksums, contents
+from trimast.agent.sandbox import contents
 from trimast.agent.server import core_failure
 from trimast.auth.charter import Charter
 from trimast.master.recovery.archive import FilePiece, SealKey
@@ -32,7 +33,8 @@ FORMATS = (
     *(records.Record, AccessRules, ContainerRecord, core_failure._StoredFailures, archive._Header),
     *(*COMMANDS, Entry, RegistrySnapshot, registry_codec._StoredEntry),
     *(Charter, InitialAccess, SealKey, FilePiece, ClockAnchor),
-    *(kind for module in (checksums, contents) for kind in vars(module).values()),
+    *vars(contents).values(),
+    migrations._Bounds,
 )
 """What is stored, or sent without protobuf. Each stands for all types that it contains."""
 RENAMED = {

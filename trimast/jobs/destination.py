@@ -223,7 +223,7 @@ class Destination:
         return filecmp.cmp(old, new, shallow=False)
 
     def _move(self, staged: Mapping[str, Origin]) -> None:
-        if not staged:
+        if not any(self.staging.iterdir()):
             return
         staging = str(self.staging)
         copies = {path: self._describe(f"{staging}/{path}", each) for path, each in staged.items()}
@@ -247,8 +247,8 @@ class Destination:
             target = f"{self.directory}/{path}"
             if entry.is_dir(follow_symlinks=False) and os.path.isdir(target):
                 self._move_entries(f"{path}/")
-            else:
-                _replace(entry.path, target)
+            elif not (entry.is_dir(follow_symlinks=False) and os.path.lexists(target)):
+                _replace(entry.path, target)  # An empty directory displaces no file.
 
     def _describe(self, path: str, origin: Origin) -> Copy:
         status = os.lstat(path)

@@ -16,7 +16,7 @@ from typing import Final
 from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, locate, require_same_job
-from trimast.jobs.staging import Staging
+from trimast.output.staging import Staging
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.client.http_peer import HttpPeer
@@ -80,6 +80,7 @@ def read_files(
     *,
     is_listing: bool = False,
     part: FileRange = WHOLE,
+    has_directories: bool = False,
 ) -> Gaps:
     """Pass the matching files of all attempts that have started to `consume`.
 
@@ -89,8 +90,9 @@ def read_files(
     Args:
         pattern: Such as `*.npy`; `*` also matches `/`.
         is_listing: Leave out the contents.
+        has_directories: Also pass the matching directories.
     """
-    query = FileQuery(pattern, part, is_listing=is_listing)
+    query = FileQuery(pattern, part, is_listing=is_listing, has_directories=has_directories)
     gaps, hidden = _read_once(found, query, consume)
     waits = 0
     # Only the calling thread sleeps, so that Ctrl-C ends the wait.
@@ -240,7 +242,12 @@ def download(
         OSError: A file cannot be written.
     """
     staging = Staging(directory, is_in_place=is_in_place)
-    gaps = read_files(found, pattern, lambda _location, file, data: staging.write(file, data))
+    gaps = read_files(
+        found,
+        pattern,
+        lambda _location, file, data: staging.write(file, data),
+        has_directories=True,
+    )
     return staging.complete(gaps.by_number.keys() - gaps.truncated), gaps
 
 

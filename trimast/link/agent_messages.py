@@ -146,7 +146,7 @@ _HELLO: Final = MessageMap(
     pb.Hello,
     _CHECKED,
     exclude=(
-        *("link_id", "ip_address", "link_version", *CAPABILITIES),
+        *("link_id", "ip_address", "link_version", "is_outdated", *CAPABILITIES),
         *("digest", "inventory_digest"),
         *("info", "description"),
     ),
@@ -179,6 +179,8 @@ def hello_from_proto(message: pb.Hello, link_id: LinkId, ip_address: str) -> Hel
     _check_incarnation(hello.incarnation)
     can_be_node = hello.can_be_node and message.exchanges_files
     return replace(hello, ip_address=ip_address, can_be_node=can_be_node)
+    is_outdated = not all(getattr(message, capability) for capability in CAPABILITIES)
+    return replace(hello, ip_address=ip_address, is_outdated=is_outdated)
 
 
 def _check_incarnation(incarnation: Incarnation) -> None:

@@ -5,6 +5,7 @@ from typing import Any, Final
 from trimast.link.launches import FRAMEWORK
 from trimast.model import agent_link
 from trimast.model.agent import HeldVolume, VolumeRecord
+from trimast.model.agent_link import HeldCopies
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import validate_id
 from trimast.model.jobs.checkpoints import CheckpointId
@@ -42,6 +43,7 @@ def kept_volume_from_proto(message: pb.KeptVolume) -> VolumeRecord:
 
 
 CHECKPOINT_ID: Final = MessageMap(CheckpointId, pb.CheckpointId)
+HELD_COPIES: Final = MessageMap(HeldCopies, pb.HeldCopies)
 KILL: Final = MessageMap(agent_link.KillTask, pb.KillTask)
 PAUSE: Final = MessageMap(agent_link.PauseTask, pb.PauseTask)
 _VOLUMES: Final = {VolumeRecord: Converter(kept_volume_to_proto, kept_volume_from_proto)}

@@ -270,6 +270,19 @@ class CopyResults(Value):
     results: tuple[ExpectedResult, ...]
 
 
+class HeldCopies(Value):
+    """Results and checkpoints of one job that an agent wants to give up, or may give up.
+
+    Attributes:
+        fence: That of one of the attempts, since a later job may have the same name.
+    """
+
+    job: JobName
+    fence: int
+    results: tuple[ExpectedResult, ...] = ()
+    checkpoints: tuple[CheckpointId, ...] = ()
+
+
 class WriteManifest(Value):
     """Asks to write the manifest of a job to its store; see `ManifestWritten`.
 
@@ -357,6 +370,7 @@ class Hello(Value):
         shares_account: Whether it takes only the work of administrators and of `served_users`.
         can_be_node: Whether it can be one of the machines of a job with `nodes`.
         has_shared_mounts: See `MachineReport`, which has the later changes.
+        is_outdated: Whether it lacks a capability of this release.
     """
 
     link_id: LinkId
@@ -380,6 +394,7 @@ class Hello(Value):
     served_users: tuple[str, ...] = ()
     can_be_node: bool = False
     has_shared_mounts: bool = False
+    is_outdated: bool = False
 
 
 class StopAnnounced(Value):
@@ -409,6 +424,7 @@ class ResultsCopied(Value):
         damaged, missing: Those whose results the source cannot deliver.
         error: Why the remaining ones were not copied, or "".
         is_job_at_fault: Whether the results of other jobs could be copied in spite of the error.
+        failed: Those to which the error applies, if the job's other results could be copied too.
     """
 
     link_id: LinkId
@@ -419,6 +435,7 @@ class ResultsCopied(Value):
     missing: tuple[int, ...] = ()
     error: str = ""
     is_job_at_fault: bool = False
+    failed: tuple[int, ...] = ()
 
 
 class ResultsDamaged(Value):

@@ -96,6 +96,9 @@ class FeatureGate:
     TRIGGER_CRON_JOBS: Final = _RELEASE_2_1
 
     ADOPT_RETURNING_ATTEMPTS: Final = _RELEASE_3_0
+    COPIES_YIELD: Final = _RELEASE_3_0
+    COPY_LAST_ATTEMPTS: Final = _RELEASE_3_0
+    FAIL_MIXED_INPUTS: Final = _RELEASE_3_0
     REPEAT_STARTING: Final = _RELEASE_3_0
     USED_SERVICES: Final = _RELEASE_3_0
     EXCLUSIVE_AGENTS: Final = _RELEASE_3_0
@@ -117,6 +120,7 @@ CAPABILITIES: Final = {
     "copies_results": _RELEASE_2_1,
     "holds_leases": _RELEASE_2_1,
     "exchanges_files": _RELEASE_3_0,
+    "seals_results": _RELEASE_3_0,
 }
 """The first version with each flag that an agent sets in its `Hello`."""
 

@@ -219,8 +219,8 @@ def _parameters_of(query: FileQuery) -> dict[str, object]:
         parameters["partial"] = 1
     if query.is_result:
         parameters["result"] = 1
-    if query.is_for_copy:
-        parameters["copy"] = 1
+    if query.has_directories:
+        parameters["directories"] = 1
     if query.holds:
         parameters["hold"] = 1
     return parameters

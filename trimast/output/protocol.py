@@ -1,4 +1,4 @@
-"""The protocol in which agents serve files. The server is agent/sandbox/output_routes.py.
+"""The protocol in which agents serve files. The server is agent/packs/output_routes.py.
 
 A request selects sandboxes (`Attempts` or `Launch`) and files in them (`FileQuery`). For each file,
 the response has an `FileHeader` as a line of JSON, followed by the contents:
@@ -21,6 +21,7 @@ PEER_PREFIX: Final = "/peers"
 """What an agent with a certificate puts before the path of its request to another agent."""
 PEER_FILES_PATH: Final = PEER_PREFIX + "/jobs/{name}/files"
 PEER_CHECKPOINT_PATH: Final = PEER_PREFIX + "/jobs/{name}/checkpoint"
+PEER_RECORDS_PATH: Final = PEER_PREFIX + "/jobs/{name}/records"
 DELETED_HEADER: Final = "Trimast-Deleted"
 """The response header that says why the agent has deleted sandboxes of a job."""
 OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
@@ -96,7 +97,7 @@ class FileQuery(NamedTuple):
         holds: Whether the agent postpones log rotation, so that the reader misses no output.
         may_be_partial: Whether to accept what is left of a task that its machine has interrupted.
         is_result: Whether a name selects its file only if that is a result.
-        is_for_copy: Whether the reader is an agent that keeps a copy; see agent/sandbox/digests.py.
+        has_directories: Whether directories have entries too, each after its contents.
     """
 
     pattern: str
@@ -105,7 +106,7 @@ class FileQuery(NamedTuple):
     holds: bool = False
     may_be_partial: bool = False
     is_result: bool = False
-    is_for_copy: bool = False
+    has_directories: bool = False
 
 
 class FileHeader(NamedTuple):
@@ -124,8 +125,8 @@ class FileHeader(NamedTuple):
         is_written: In response to `is_result`, whether a result.json is known not to be a copy of
             input. Not every sandbox records that.
         is_damaged: Whether the `error` is that a file differs from what was written.
-        checksum, outputs: At the end of an attempt's files, in response to `is_for_copy`: the
-            checksum of its digests, and the patterns that say which files are results.
+        mode: Its permissions. Streams have none, and neither have the files of some agents.
+        carried: How many bytes of a stream are from the attempts that this one continues.
     """
 
     number: int
@@ -141,8 +142,9 @@ class FileHeader(NamedTuple):
     is_stored: bool = False
     is_written: bool = False
     is_damaged: bool = False
-    checksum: int = 0
-    outputs: Sequence[str] = ()
+    mode: int | None = None
+    is_directory: bool = False
+    carried: int = 0
 
     @property
     def end(self) -> int:

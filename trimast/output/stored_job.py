@@ -126,7 +126,8 @@ class StoredJob:
             if not query.is_result:
                 _check_covered(query.pattern, manifest)
         is_written = query.is_result and (manifest.is_result_file_checked or not manifest.outputs)
-        for file in manifest.files:
+        directories = manifest.directories if query.has_directories else ()
+        for file in (*manifest.files, *directories):
             if fnmatchcase(file.path, query.pattern):
                 contents: Iterator[bytes] = iter(())
                 if not query.is_listing:
@@ -204,6 +205,8 @@ def _entry_of(number: int, attempt: int, file: StoredFile) -> FileHeader:
         is_executable=bool(file.mode & stat.S_IXUSR),
         link=file.link,
         is_stored=True,
+        mode=None if file.path in STREAMS else stat.S_IMODE(file.mode),
+        is_directory=stat.S_ISDIR(file.mode),
     )
 
 

@@ -16,6 +16,7 @@ class Tail:
     Args:
         name: stdout or stderr.
         holds: Ask the agent to postpone the rotation, so that no output is missed.
+        skips_carried: Skip the output of the earlier attempts that this one continues.
 
     Attributes:
         reader: Replace it when the task has been stored, to continue even if the agent fails.
@@ -23,12 +24,15 @@ class Tail:
         missed_bytes: Output that rotation has deleted before it was read.
     """
 
-    def __init__(self, reader: Reader, name: str, *, holds: bool = False) -> None:
+    def __init__(
+        self, reader: Reader, name: str, *, holds: bool = False, skips_carried: bool = False
+    ) -> None:
         self.reader = reader
         self.position = 0
         self.missed_bytes = 0
         self._name = name
         self._holds = holds
+        self._skips_carried = skips_carried
         self._fence = 0
         self._final_bytes: int | None = None
 
@@ -58,6 +62,9 @@ class Tail:
         if self.position == self._final_bytes:
             return b""
         entry, data = self._read(self.position, self._piece_bytes)
+        if self._skips_carried and self.position < entry.carried:
+            self.position = entry.carried
+            entry, data = self._read(self.position, self._piece_bytes)
         if self.position > entry.end and not entry.is_stored:
             # The task has truncated the file, or its file system cannot record what rotation has
             # deleted. In both cases, the new output begins with the current file.

@@ -76,7 +76,7 @@ def walk_tree(
     on_error: Callable[[str, OSError], None] = raise_error,
     is_sorted: bool = False,
     entries_max: int | None = ENTRIES_MAX,
-) -> Iterator[TreeEntry]:
+) -> Generator[TreeEntry]:
     """Yield all that is below a directory. Each subdirectory directly follows its contents.
 
     Args:

@@ -41,8 +41,10 @@ if TYPE_CHECKING:
 FILE_SCHEME: Final = "file://"
 MANIFEST_SUFFIX: Final = ".manifest.json"
 MANIFEST_BYTES_MAX: Final = 64 * 1024 * 1024
+_TAIL_BYTES_MAX: Final = 20 * 1024 * 1024
+"""The limit of the last entry of a manifest together with its directories."""
 _PARSED_BYTES_MAX: Final = 128 * 1024
-"""The largest manifest, or entry of a larger one, that `stream_manifest` parses at once."""
+"""The largest manifest that `stream_manifest` parses at once."""
 _ENTRY_START: Final = b'{"path": '
 """No string in a manifest can contain this, since its quotes would be escaped."""
 CHUNK_BYTES: Final = 1024 * 1024
@@ -85,11 +87,13 @@ class Manifest:
     Attributes:
         is_result_file_checked: Whether an unchanged result.json was left out even if `outputs`
             matches it. Otherwise it may have been stored.
+        directories: Those that are empty, or have an unusual mode. Their modes have `S_IFDIR`.
     """
 
     files: Sequence[StoredFile]
     outputs: Sequence[str]
     is_result_file_checked: bool = False
+    directories: Sequence[StoredFile] = ()
 
 
 class StoreReader(Protocol):
@@ -147,6 +151,7 @@ class ManifestBuilder:
         self._fields = {"version": 1, "prefix": prefix, "outputs": outputs}
         self._digest = _ManifestDigest()
         self._separator = b""
+        self._directories: dict[str, int] = {}
         self._blocks: list[bytes] = []
         self._bytes_in_blocks = 0
         head = json.dumps(self._fields).removesuffix("}")
@@ -163,11 +168,16 @@ class ManifestBuilder:
             self._bytes_in_blocks += len(self._pending)
             self._pending.clear()
 
+    def add_directory(self, path: str, mode: int) -> None:
+        self._directories[path] = mode
+
     def encode(self, *, is_result_file_checked: bool = False) -> tuple[int, Iterator[bytes]]:
         """Return the size of the manifest in bytes, and its chunks. A retry may call this again."""
         last_fields: dict[str, object] = {}
         if is_result_file_checked:
             last_fields["is_result_file_checked"] = True
+        if self._directories:
+            last_fields["directories"] = list(self._directories.items())
         last_fields["sha256"] = self._digest.finish({**self._fields, **last_fields})
         end = json.dumps(last_fields).removeprefix("{")
         tail = bytes(self._pending) + f"], {end}\n".encode()
@@ -215,7 +225,7 @@ def _download_manifest(store: StoreReader, prefix: str, bytes_max: int) -> Itera
 def stream_manifest(
     store: StoreReader, prefix: str, scratch: os.PathLike[str]
 ) -> Iterator[StoredFile]:
-    """Verify the manifest of an attempt, and then yield its files, in constant memory.
+    """Verify the manifest of an attempt, and then yield its entries, in bounded memory.
 
     Args:
         scratch: A directory for an unnamed copy of a large manifest.
@@ -229,7 +239,8 @@ def stream_manifest(
             copy.write(chunk)
         if copy.tell() <= _PARSED_BYTES_MAX:
             copy.seek(0)
-            yield from _decode_manifest(copy.read(), prefix).files
+            manifest = _decode_manifest(copy.read(), prefix)
+            yield from (*manifest.files, *manifest.directories)
             return
         try:
             for _ in _decode_entries(copy, prefix):
@@ -260,6 +271,16 @@ def _decode_entries(manifest: IO[bytes], prefix: str) -> Iterator[StoredFile]:
     recorded_digest = fields.pop("sha256")
     if unread_files or recorded_digest != digest.finish(fields) or fields["prefix"] != prefix:
         raise ValueError("the digest or the prefix is wrong")
+    yield from _decode_directories(fields)
+
+
+def _decode_directories(fields: Mapping[str, Any]) -> list[StoredFile]:
+    """Return the directories of a manifest. Raises ValueError and the like if it is corrupt."""
+    pairs = fields.get("directories", ())
+    directories = [StoredFile(path, mode=stat.S_IFDIR | mode) for path, mode in pairs]
+    if not all(map(_is_valid, directories)):
+        raise ValueError("a directory is invalid")
+    return directories
 
 
 def _split_at_entries(manifest: IO[bytes]) -> Iterator[bytes]:
@@ -268,7 +289,7 @@ def _split_at_entries(manifest: IO[bytes]) -> Iterator[bytes]:
     while chunk := manifest.read(_PARSED_BYTES_MAX):
         *pieces, rest = (rest + chunk).split(_ENTRY_START)
         yield from pieces
-        if len(rest) > _PARSED_BYTES_MAX:
+        if len(rest) > _TAIL_BYTES_MAX:
             raise ValueError("an entry is too long")
     yield rest
 
@@ -280,7 +301,9 @@ def _decode_manifest(data: bytes, prefix: str) -> Manifest:
         is_intact = manifest.pop("sha256") == _digest_of(manifest)
         if is_intact and manifest["prefix"] == prefix and all(map(_is_valid, files)):
             is_checked = manifest.get("is_result_file_checked") is True
-            return Manifest(files, [*map(str, manifest["outputs"])], is_checked)
+            return Manifest(
+                files, [*map(str, manifest["outputs"])], is_checked, _decode_directories(manifest)
+            )
     except ValueError, TypeError, KeyError, RecursionError:
         pass
     raise ObjectLost("its manifest is corrupt")

@@ -19,7 +19,13 @@ from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
-from trimast.agent.sandbox.fetcher.job_inputs import InputDownload, download_object, locate_object
+from trimast.agent.sandbox.fetcher.input_spool import SpoolWriter, unpack_spool
+from trimast.agent.sandbox.fetcher.job_inputs import (
+    InputDownload,
+    download_object,
+    locate_object,
+    split_input,
+)
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, classify_os_error
@@ -34,7 +40,8 @@ from trimast.agent.sandbox.fetcher.transfer import (
 from trimast.agent.sandbox.fetcher.unpacker import RunStep, Unpacker
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.command import Uri, redact_uri
-from trimast.model.jobs.results import JobInput
+from trimast.model.jobs.names import name_of
+from trimast.model.jobs.results import INPUTS_DIRECTORY, JobInput
 from trimast.net.client.http_peer import HasContext
 from trimast.net.grpc.content import ContentMissing
 from trimast.process.fair_slots import FairSlots
@@ -53,7 +60,7 @@ class _Fetch(Struct):
     Attributes:
         left_s: The time that remains for its URIs.
         created: The paths that its URIs have created.
-        copied: For each job among its inputs, the size of each instance that is complete.
+        copied: The parts of its inputs that are complete.
     """
 
     sandbox: Path
@@ -64,10 +71,10 @@ class _Fetch(Struct):
     bounds: Bounds | None
     fetched_uris: int = 0
     created: FileSet = field(default_factory=FileSet)
-    copied: dict[str, dict[int, int]] = field(default_factory=dict)
+    copied: set[str] = field(default_factory=set)
 
     def count_completed(self) -> int:
-        return self.fetched_uris + sum(map(len, self.copied.values()))
+        return self.fetched_uris + len(self.copied)
 
 
 class Fetcher:
@@ -78,6 +85,7 @@ class Fetcher:
         content: Reads a file that the masters store; see `ContentReader.read`.
         run_step: Runs the process that unpacks a large archive.
         identity: The certificate with which this agent reads from others, if it has one.
+        find_agent_id: Returns the id of this agent.
     """
 
     def __init__(
@@ -89,7 +97,9 @@ class Fetcher:
         *,
         run_step: RunStep,
         identity: HasContext | None = None,
+        find_agent_id: Callable[[], str] = lambda: "",
     ) -> None:
+        self._find_agent_id = find_agent_id
         self._identity = identity
         self._content = content
         self._rules = rules
@@ -154,7 +164,6 @@ class Fetcher:
             result = FetchResult.FAILED
             raise
         finally:
-            self._metrics.bytes.inc(sum(sum(sizes.values()) for sizes in fetch.copied.values()))
             self._metrics.under_way.dec()
             self._metrics.results.labels(result).inc()
 
@@ -171,16 +180,20 @@ class Fetcher:
                     await self._fetch_input(fetch, wanted)
 
     async def _fetch_input(self, fetch: _Fetch, wanted: JobInput) -> None:
-        stop = StopFlag()
+        """Copy the results of a job to `inputs/JOB/NUMBER/`, through the cache."""
         tree = SandboxTree(fetch.sandbox, fetch.owner)
-        copied = fetch.copied.setdefault(wanted.job, {})
-        download = InputDownload(
-            wanted, tree, stop, self._rules.bytes_max, copied=copied, identity=self._identity
-        )
+        directory = f"{INPUTS_DIRECTORY}/{name_of(wanted.job)}"
         context = f"cannot fetch the results of {wanted.job}"
         try:
             async with asyncio.timeout(self._rules.timeout_ms / 1000):
-                await run_stoppable(self._pool, stop, download.run)
+                parts = split_input(wanted)
+                tree.directory(directory)
+                for numbers, key in parts.items():
+                    if key not in fetch.copied:
+                        fill = partial(self._download_input, wanted, numbers)
+                        spool = await self._cache.get(fetch.user, key, fill)
+                        await self._unpack_input(spool, tree, directory)
+                        fetch.copied.add(key)
         except FetchFailed as error:
             raise error.within(context) from None
         except TimeoutError:
@@ -190,6 +203,29 @@ class Fetcher:
             raise classify_os_error(error).within(context) from None
         finally:
             tree.close()
+
+    async def _download_input(self, wanted: JobInput, numbers: range, target: int) -> None:
+        download = InputDownload(
+            wanted=wanted,
+            numbers=numbers,
+            spool=SpoolWriter(target),
+            stop=StopFlag(),
+            bytes_max=self._rules.bytes_max,
+            scratch=self._cache.directory,
+            identity=self._identity,
+            agent_id=self._find_agent_id(),
+        )
+        await run_stoppable(self._pool, download.stop, download.run)
+        self._metrics.bytes.inc(download.spool.size_bytes)
+
+    async def _unpack_input(self, spool: int, tree: SandboxTree, directory: str) -> None:
+        stop = StopFlag()
+        try:
+            await run_stoppable(
+                self._pool, stop, partial(unpack_spool, spool, tree, directory, stop)
+            )
+        finally:
+            os.close(spool)
 
     async def _fetch_uri(self, fetch: _Fetch, uri: Uri) -> None:
         tree = SandboxTree(fetch.sandbox, fetch.owner)

@@ -1,21 +1,21 @@
-"""Downloads objects and the results of dependencies into a sandbox. The calls block."""
+"""Downloads objects and the results of dependencies. The calls block."""
 
 import os
+import stat
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
-from msgspec import Struct, field
+from msgspec import Struct
 
-from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.input_spool import SpoolEntry, SpoolWriter
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
-from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
-from trimast.model.jobs.names import name_of
+from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, check_length
 from trimast.model.jobs.results import (
     BUCKET_SCHEMES,
-    INPUTS_DIRECTORY,
     Holder,
     InputSource,
     JobInput,
@@ -35,6 +35,8 @@ from trimast.stores.result_store import FILE_SCHEME, StoredFile, read_verified, 
 _THREADS: Final = 8
 _BATCH_SIZE: Final = 256
 AGENT_TIMEOUT_S: Final = 30.0
+_TOP: Final = StoredFile("", mode=stat.S_IFDIR | 0o755)
+"""The directory of an instance, which exists even if that has no results."""
 
 
 def classify_store_error(error: StoreError) -> FetchFailed:
@@ -80,36 +82,52 @@ def download_object(url: str, key: str, writer: CheckedWriter, stop: StopFlag) -
     writer.check()
 
 
+def split_input(wanted: JobInput) -> dict[range, str]:
+    """Return the instances that are downloaded together, each with a name for their results.
+
+    Raises FetchFailed if the input is incomplete.
+    """
+    if wanted.is_pending:
+        raise Unavailable(wanted.error)
+    if wanted.error:
+        raise FetchFailed(wanted.error)
+    attempts = dict(enumerate(wanted.attempts))
+    for source in wanted.sources:
+        attempts |= dict.fromkeys(source.numbers, source.attempt)
+    job = f"{wanted.job}\n{wanted.index}\n{wanted.store}\n{wanted.prefix}"
+    parts: dict[range, str] = {}
+    for first in range(0, len(attempts), _BATCH_SIZE):
+        numbers = range(first, min(first + _BATCH_SIZE, len(attempts)))
+        parts[numbers] = f"{job}\n{first}\n{[attempts[number] for number in numbers]}"
+    return parts
+
+
 class InputDownload(Struct, frozen=True):
-    """Copies all results of a job to `inputs/JOB/NUMBER/`.
+    """Copies the results of some instances of a job to a spool.
 
     Attributes:
         bytes_max: The limit for each file.
-        copied: The size of each instance that is complete. A later try skips these instances.
+        scratch: A directory for temporary files.
         identity: The certificate of this agent, if it has one.
+        agent_id: The id of this agent, which is asked first for what it holds.
     """
 
     wanted: JobInput
-    tree: SandboxTree
+    numbers: range
+    spool: SpoolWriter
     stop: StopFlag
     bytes_max: int
-    copied: dict[int, int] = field(default_factory=dict)
+    scratch: Path
     identity: HasContext | None = None
+    agent_id: str = ""
 
     def run(self) -> None:
         """Make one try. Raises FetchFailed, OSError, Stopped."""
         wanted = self.wanted
-        if wanted.is_pending:
-            raise Unavailable(wanted.error)
-        if wanted.error:
-            raise FetchFailed(wanted.error)
-        self.tree.directory(f"{INPUTS_DIRECTORY}/{name_of(wanted.job)}")
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="input")
         try:
-            numbers = self._select_missing(range(len(wanted.attempts)))
-            # A future for each instance of a large array would take too much memory.
-            for first in range(0, len(numbers), _BATCH_SIZE):
-                list(pool.map(self._copy_from_store, numbers[first : first + _BATCH_SIZE]))
+            if wanted.attempts:
+                list(pool.map(self._copy_from_store, self.numbers))
             list(pool.map(self._copy_from_agent, wanted.sources))
         finally:
             pool.shutdown(cancel_futures=True)
@@ -118,25 +136,17 @@ class InputDownload(Struct, frozen=True):
     def _remedy(self) -> str:
         return f"run: trimast job retry --lost {self.wanted.job}"
 
-    def _select_missing(self, numbers: Iterable[int]) -> list[int]:
-        return [number for number in numbers if number not in self.copied]
-
-    def _directory_of(self, number: int) -> str:
-        return f"{INPUTS_DIRECTORY}/{name_of(self.wanted.job)}/{number}"
-
     def _copy_from_store(self, number: int) -> None:
         self.stop.check()
         wanted = self.wanted
         prefix = f"{wanted.prefix}/{number}/{wanted.attempts[number]}"
-        size_bytes = 0
         # The store may be unmounted during the batch, and be back just after the read has failed.
         earlier_reason = validate_mounted(wanted.store, wanted.prefix)
         try:
             store = open_confined(wanted.store)
-            for file in stream_manifest(store, prefix, self.tree.path):
+            for file in stream_manifest(store, prefix, self.scratch):
                 self._write(number, file, read_verified(store, prefix, file))
-                size_bytes += file.size
-            self.tree.directory(self._directory_of(number))
+            self._write(number, _TOP, ())
         except StoreError as observed:
             error = allow_for_cache(observed, wanted.store, prefix)
             reason = earlier_reason or validate_mounted(wanted.store, wanted.prefix)
@@ -146,24 +156,24 @@ class InputDownload(Struct, frozen=True):
                 message = f"instance {number}: in {wanted.store}, {error}; {self._remedy}"
                 raise FetchFailed(message) from None
             raise classify_store_error(error).within(f"cannot read {wanted.store}") from None
-        self.copied[number] = size_bytes
 
     def _copy_from_agent(self, source: InputSource) -> None:
         self.stop.check()
-        numbers = self._select_missing(source.numbers)
+        numbers = [number for number in source.numbers if number in self.numbers]
         if not numbers:
             return
-        sizes = dict.fromkeys(numbers, 0)
 
         def write(entry: FileHeader, chunks: Iterator[bytes]) -> None:
-            mode = 0o755 if entry.is_executable else 0o644
-            file = StoredFile(entry.path, mode=mode, dropped=entry.dropped, link=entry.link)
+            mode = entry.mode
+            if mode is None:
+                mode = 0o755 if entry.is_executable else 0o644
+            if entry.is_directory:
+                mode |= stat.S_IFDIR
+            file = StoredFile(entry.path, entry.size, "", mode, entry.dropped, entry.link)
             self._write(entry.number, file, chunks)
-            sizes[entry.number] += entry.size
 
-        first, *others = (
-            OtherHolder(self._connect(holder), holder.agent_id) for holder in source.holders
-        )
+        holders = sorted(source.holders, key=lambda holder: holder.agent_id != self.agent_id)
+        first, *others = (OtherHolder(self._connect(holder), holder.agent_id) for holder in holders)
         reader = Reader(
             agent=first.agent,
             agent_id=first.agent_id,
@@ -172,13 +182,12 @@ class InputDownload(Struct, frozen=True):
             attempts=Attempts(self.wanted.job, self.wanted.index, numbers, source.attempt),
             has_output=True,
         )
-        errors = reader.read_files(FileQuery("*"), write)
-        for number in sizes.keys() - errors.keys():
-            self.tree.directory(self._directory_of(number))
-            self.copied[number] = sizes[number]
+        errors = reader.read_files(FileQuery("*", has_directories=True), write)
         if errors:
             number = min(errors)
             raise self._classify_read_error(source, errors[number]).within(f"instance {number}")
+        for number in numbers:
+            self._write(number, _TOP, ())
 
     def _connect(self, holder: Holder) -> AgentClient | None:
         if not holder.address:
@@ -196,26 +205,20 @@ class InputDownload(Struct, frozen=True):
 
     def _write(self, number: int, file: StoredFile, chunks: Iterable[bytes]) -> None:
         self.stop.check()
-        path = f"{self._directory_of(number)}/{file.path}"
         try:
-            if file.link:
-                self.tree.symlink(path, file.link)
-            elif file.dropped:
+            if file.dropped:
                 raise FetchFailed(f"{file.path} was truncated; write long output to another file")
-            else:
-                self._write_regular(path, file.mode, chunks)
+            check_length(file.size, self.bytes_max)
         except FetchFailed as error:
             raise error.within(f"instance {number}") from None
+        mode = file.mode | stat.S_IFLNK if file.link else file.mode
+        entry = SpoolEntry(number, os.fsencode(file.path), mode, file.size, os.fsencode(file.link))
+        self.spool.add(entry, self._check_stop(chunks))
 
-    def _write_regular(self, path: str, mode: int, chunks: Iterable[bytes]) -> None:
-        descriptor = self.tree.file(path, mode)
-        try:
-            writer = CheckedWriter(descriptor, bytes_max=self.bytes_max, checksum=None)
-            for chunk in chunks:
-                self.stop.check()
-                writer.write(chunk)
-        finally:
-            os.close(descriptor)
+    def _check_stop(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        for chunk in chunks:
+            self.stop.check()
+            yield chunk
 
 
 class PeerClient(AgentClient):

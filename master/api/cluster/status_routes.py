@@ -282,7 +282,7 @@ class StatusRoutes:
                 replace(row, jobs=tuple(show_name(registry, JobName(key)) for key in row.jobs))
                 for row in scarce
             ],
-            scarce_checkpoints=0 if leader is None else len(leader.state.evacuation.without_target),
+            scarce_checkpoints=0 if leader is None else len(leader.state.transfers.without_target),
             keeps_unknown_results=bool(registry.restore.gaps),
             drills=summarize_drills(registry, schedule, wall_ms()),
             short_services=[

@@ -100,7 +100,7 @@ def on_results_verified(
 
 def on_results_marked(state: Copies, command: MarkResultsLost, now_ms: int) -> None:
     update_jobs(state.jobs, (command.job,), now_ms)
-    examine_soon(state, state.result_copies, command.job, now_ms, is_urgent=True)
+    examine_soon(state, state.transfers, command.job, now_ms, is_urgent=True)
     audit = state.traffic.audits.get(command.agent_id)
     if audit is not None and audit.marking == command:
         _continue(state, audit, now_ms)

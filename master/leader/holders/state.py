@@ -2,14 +2,12 @@
 
 from dataclasses import dataclass
 
-from trimast.master.leader.checkpoints.memory import EvacuationMemory
 from trimast.master.leader.context import LeaderContext
-from trimast.master.leader.results.copies import ResultCopies
+from trimast.master.leader.results.transfers import Transfers
 from trimast.master.leader.scheduler.state import JobScheduler
 
 
 @dataclass(eq=False)
 class Copies(LeaderContext):
     jobs: JobScheduler
-    result_copies: ResultCopies
-    evacuation: EvacuationMemory
+    transfers: Transfers

@@ -25,7 +25,7 @@ class AgentLink(Struct):
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
         served_users: See `is_served`.
-        job_volumes, can_be_node: See `Hello`.
+        job_volumes, can_be_node, is_outdated: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -59,6 +59,7 @@ class AgentLink(Struct):
     drain: Drain | None = None
     machine: MachineReport = NO_MACHINE_REPORT
     can_be_node: bool = False
+    is_outdated: bool = False
 
     @classmethod
     def from_hello(cls, hello: Hello, agent_id: AgentId, now_ms: int) -> Self:
@@ -82,4 +83,5 @@ class AgentLink(Struct):
             incarnation=incarnation,
             machine=MachineReport(has_shared_mounts=hello.has_shared_mounts),
             can_be_node=hello.can_be_node,
+            is_outdated=hello.is_outdated,
         )

@@ -65,6 +65,7 @@ class AgentTracker:
         self._unreachable_at_ms: dict[AgentId, int] = {}
         self._awaited: set[AgentId] = set()
         self._stalled: set[AgentId] = set()
+        self._outdated: set[AgentId] = set()
         self.link_of: Final[Mapping[AgentId, AgentLink]] = self._link_of
         self.links: Final[Mapping[LinkId, AgentLink]] = self._links
         self.awaited: Final[AbstractSet[AgentId]] = self._awaited
@@ -138,6 +139,9 @@ class AgentTracker:
             closed_link = self._remove_link(agent_id)
             self._link_of[agent_id] = event.link
             self._links[event.link.link_id] = event.link
+            self._outdated.discard(agent_id)
+            if event.link.is_outdated:
+                self._outdated.add(agent_id)
         elif isinstance(event, ev.LinkClosed):
             closed_link = self._remove_link(agent_id)
         return StatusChange(before, after, closed_link)
@@ -301,6 +305,15 @@ class AgentTracker:
             self._stalled.add(agent_id)
         else:
             self._stalled.discard(agent_id)
+
+    def has_outdated(self) -> bool:
+        """Return whether an agent of an earlier release is connected, or may be back soon."""
+        while self._outdated:
+            agent_id = next(iter(self._outdated))
+            if agent_id in self._link_of or agent_id in self._unreachable_at_ms:
+                return True
+            self._outdated.remove(agent_id)
+        return False
 
     def _remove_link(self, agent_id: AgentId) -> AgentLink | None:
         link = self._link_of.pop(agent_id, None)

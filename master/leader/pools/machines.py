@@ -346,7 +346,7 @@ def _keeps_checkpoints(state: Pools, machine: PoolMachine, now_ms: int) -> bool:
     clock_ms = state.clock_ms(now_ms)
     has_time = clock_ms < machine.changed_at_ms + EVACUATION_MS
     for group in list_only_on(registry, machine.id):
-        if has_time and state.evacuation.has_target(group):
+        if has_time and state.transfers.has_target(group):
             return True
         if keeps_machine(registry, registry.jobs.records[group.job], machine, clock_ms):
             return True

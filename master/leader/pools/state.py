@@ -9,10 +9,10 @@ import msgspec
 from msgspec import Struct
 
 from trimast.master.leader.agents.state import AgentSessions
-from trimast.master.leader.checkpoints.memory import EvacuationMemory
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.results.state import Retention
+from trimast.master.leader.results.transfers import Transfers
 from trimast.master.leader.scheduler.memory.agent_index import Capacity
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.model.ids import AgentId, JobName
@@ -69,7 +69,7 @@ class Pools(LeaderContext):
     sessions: AgentSessions
     jobs: JobScheduler
     retention: Retention
-    evacuation: EvacuationMemory
+    transfers: Transfers
     failures: FailureMemory
     demand: Demand = field(default_factory=Demand)
     steps: Iterator[int] | None = None

@@ -4,7 +4,7 @@ from typing import Final
 
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.results.copies import ResultCopies
+from trimast.master.leader.results.transfers import Transfers
 from trimast.model.ids import JobName
 
 BATCH_WAIT_MS: Final = 500
@@ -13,7 +13,7 @@ BATCH_WAIT_MS: Final = 500
 
 def examine_soon(
     state: LeaderContext,
-    copies: ResultCopies,
+    copies: Transfers,
     name: JobName,
     now_ms: int,
     *,
@@ -27,12 +27,12 @@ def examine_soon(
         due_ms = now_ms
     due = copies.due
     due[name] = min(due.get(name, due_ms), due_ms)
-    state.schedule_by(PeriodicTask.COPY_RESULTS, due_ms, now_ms)
+    state.schedule_by(PeriodicTask.MAKE_COPIES, due_ms, now_ms)
 
 
 def schedule_survey(state: LeaderContext, now_ms: int) -> None:
-    """Make sure that surveys run, unless all results are in stores."""
+    """Make sure that surveys run, unless all results and checkpoints are in stores."""
     jobs = state.registry.jobs
-    has_work = jobs.attempts.unstored or jobs.census.awaiting_copies
-    if has_work and PeriodicTask.COPY_RESULTS not in state.due_ms:
-        state.reschedule(PeriodicTask.COPY_RESULTS, now_ms, is_more=False)
+    has_work = jobs.attempts.unstored or jobs.census.awaiting_copies or jobs.checkpoints.groups_on
+    if has_work and PeriodicTask.MAKE_COPIES not in state.due_ms:
+        state.reschedule(PeriodicTask.MAKE_COPIES, now_ms, is_more=False)

@@ -79,7 +79,7 @@ def update_jobs(state: JobScheduler, names: Iterable[JobName], now_ms: int) -> N
         if name in jobs.dependents and (job is None or _may_release(state, job)):
             _release_dependents(state, name, now_ms)
         if job is not None and job.awaits_copies:
-            examine_soon(state, state.result_copies, name, now_ms)
+            examine_soon(state, state.transfers, name, now_ms)
         is_over = job is not None and (job.ended_at_ms is not None or jobs.is_copying(job))
         if is_over and state.queue:
             # No other job is prefetched behind it, so its room would idle until the next offers.

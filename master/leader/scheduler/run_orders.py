@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.frameworks.launch import build_run_order
 from trimast.master.leader.grace_periods import limit_grace
+from trimast.master.leader.results.checkpoints import list_changes, plan_checkpoint
 from trimast.master.leader.scheduler.gangs import list_members
 from trimast.master.leader.scheduler.leases import holds_lease
 from trimast.master.leader.scheduler.state import JobScheduler
@@ -180,7 +180,11 @@ def _plan_checkpoint(
 ) -> CheckpointPlan | None:
     """Return the plan of a task's checkpoint. A gang's changes are cached like its peers."""
     plan = plan_checkpoint(state.registry, job, task)
-    if plan is None or plan.resume is None or not job.info.policy.is_gang:
+    if plan is None:
+        return None
+    # The next attempt may run on any agent, which must be able to read this one's checkpoint.
+    plan = replace(plan, carries_results=not state.agents.has_outdated())
+    if plan.resume is None or not job.info.policy.is_gang:
         return plan
     if state.changes[0] != task.fence:
         state.changes = task.fence, list_changes(state.registry, plan.resume.id)

@@ -7,8 +7,8 @@ from typing import Final
 
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.frameworks.state import Frameworks
-from trimast.master.leader.results.copies import ResultCopies
 from trimast.master.leader.results.inputs import InputLocator
+from trimast.master.leader.results.transfers import Transfers
 from trimast.master.leader.scheduler.memory.agent_index import AgentIndex
 from trimast.master.leader.scheduler.memory.cron import CronTimes
 from trimast.master.leader.scheduler.memory.environments import AgentEnvironments
@@ -56,7 +56,7 @@ class JobScheduler(LeaderContext):
 
     Attributes:
         frameworks: The subject whose offers the scheduler may rescind.
-        result_copies: The work on copies, to which changed jobs are added.
+        transfers: The work on copies, to which changed jobs are added.
         paces: The measured instance duration of each running job.
         scaling: The services with `scale`, in the order of their next examination.
         spreading: The services with several instances and `spread`, in the same kind of order.
@@ -69,7 +69,7 @@ class JobScheduler(LeaderContext):
     """
 
     frameworks: Frameworks
-    result_copies: ResultCopies
+    transfers: Transfers
     reservations: Reservations
 
     # The queue.

@@ -14,6 +14,7 @@ from trimast.master.registry.jobs.records import InputChange, JobRecord, JobStat
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
+from trimast.model.releases import FeatureGate
 from trimast.model.task_lifecycle import TaskState
 
 EARLIER_CHANGES_MAX: Final = 8
@@ -31,7 +32,9 @@ def note_if_reopened(state: RegistryState, before: JobRecord, at_ms: int) -> Non
     for dependent in jobs.dependents.get(name, ()):
         reader = jobs.records[dependent]
         if reader.next and find_input(jobs, reader, name) is not None:
-            jobs.put(_add_change(state, reader, InputChange(name, jobs.commit_index)), at_ms)
+            is_fatal = state.follows(FeatureGate.FAIL_MIXED_INPUTS)
+            change = InputChange(name, jobs.commit_index, is_fatal=is_fatal)
+            jobs.put(_add_change(state, reader, change), at_ms)
 
 
 def _add_change(state: RegistryState, job: JobRecord, new: InputChange) -> JobRecord:

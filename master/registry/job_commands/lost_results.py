@@ -44,7 +44,8 @@ class MarkResultsLost(Command):
                 state.jobs.attempts.set_holders(self.job, latest, others)
             else:
                 state.jobs.attempts.add(self.job, replace(latest, is_lost=True))
-                gone.append((number, attempt))
+                if latest.is_success:
+                    gone.append((number, attempt))
         has_other_holders = not gone and state.follows(FeatureGate.KEEP_RESULTS)
         if can_recompute(state, job) and not has_other_holders:
             repeated = select_done(state.jobs, job, tuple(gone))

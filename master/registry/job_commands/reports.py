@@ -36,6 +36,7 @@ from trimast.master.registry.jobs.version_targets import move_to_version
 from trimast.master.registry.jobs.volumes import note_written
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.records import Account, TaskRecord
+from trimast.master.registry.results.needs import is_copied
 from trimast.master.registry.services.surges import abandon_outgoing
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -84,8 +85,7 @@ class UpdateInstanceStatuses(JobCommand):
             taken.append(update)
             record_health(state, task, update)
             note_written(state, task, update.state)
-            has_results = update.state is TaskState.FINISHED and not _is_empty(state, update)
-            if self.expects_copies and has_results:
+            if self.expects_copies and _leaves_files(state, update):
                 _await_copies(state, task, commit.at_ms)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)
@@ -140,12 +140,28 @@ def _is_empty(state: RegistryState, update: StatusUpdate) -> bool:
     return summary.is_silent and state.follows(FeatureGate.KEEP_RESULTS)
 
 
+def _leaves_files(state: RegistryState, update: StatusUpdate) -> bool:
+    """Return whether an update may end an instance with files that get a second holder."""
+    if update.state is TaskState.FINISHED:
+        return not _is_empty(state, update)
+    return update.state is TaskState.FAILED and state.follows(FeatureGate.COPY_LAST_ATTEMPTS)
+
+
+def _is_worth_copying(state: RegistryState, job: JobRecord, record: Attempt) -> bool:
+    """Return whether the last attempt of an instance without success gets a second holder."""
+    if not state.follows(FeatureGate.COPY_LAST_ATTEMPTS) or not is_copied(state, job):
+        return False
+    # What has filled one disk would fill the next.
+    has_exited = record.exit_code is not None or record.signal is not None
+    return has_exited and not (record.is_stored or record.is_rejected_for_disk)
+
+
 def _await_copies(state: RegistryState, task: TaskRecord, at_ms: int) -> None:
-    """Keep the job of a successful task from finishing before the result has a second holder."""
+    """Keep the job of a task from finishing before the result has a second holder."""
     job = state.jobs.records.get(task.instance_id.job)
     if job is None or job.awaits_copies or job.ended_at_ms is not None or task.fence < job.index:
         return
-    if job.has_results and not job.info.run.store:
+    if is_copied(state, job) and not job.info.run.store:
         state.jobs.put(replace(job, awaits_copies=True), at_ms)
 
 
@@ -246,7 +262,7 @@ def _finish_attempt(
     elif message := _explain_requeue(state, job, record):
         record = replace(record, reason=EndReason.REQUEUED, exit_code=None, message=message)
         finished = replace(finished, reason=record.reason)
-    if job.has_results and record.is_only_on_agents and _is_empty(state, update):
+    if is_copied(state, job) and record.is_only_on_agents and _is_empty(state, update):
         record = replace(record, changed_holders=())
     if record.last_error_line and record.is_success:
         state.jobs.attempts.keep_warning(name, record.last_error_line)
@@ -303,6 +319,12 @@ def _finish_attempt(
         waiting = step
     else:
         stopped = abandon_outgoing(state, name, number)
+        if (
+            not record.is_success
+            and outcome not in NEVER_STARTED
+            and _is_worth_copying(state, job, record)
+        ):
+            state.jobs.attempts.add(name, replace(record, changed_holders=record.holders))
     state.jobs.set_instance(name, number, waiting)
     if job.info.policy.is_gang and waiting is not None and instance.stopping is None:
         job = reset_gang(state.jobs, job)

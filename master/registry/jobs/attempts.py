@@ -120,6 +120,7 @@ class Attempt(Value):
             environment.
         start_error: Why it has failed to start, if that is known.
         changed_holders: See `holders`. It is None while only its own agent has its results.
+            The last attempt of an instance without success has it from the start.
     """
 
     number: int
@@ -162,8 +163,9 @@ class Attempt(Value):
 
     @property
     def is_only_on_agents(self) -> bool:
-        """Whether it has results that would be lost with their holders."""
-        return self.is_success and not (self.is_stored or self.is_lost) and bool(self.holders)
+        """Whether it has files that would be lost with their holders, and so get a copy."""
+        is_kept = self.is_success or self.changed_holders is not None
+        return is_kept and not (self.is_stored or self.is_lost) and bool(self.holders)
 
     @property
     def is_failure(self) -> bool:
@@ -280,7 +282,7 @@ class JobAttempts(Value):
         agents, texts: The places and the strings that rows refer to by position, the texts counted
             from 1.
         earlier: Attempts that are not the latest of their instance, oldest first.
-        unstored: How many successes have their results only on each agent, or tuple of agents.
+        unstored: How many attempts have their results only on each agent, or tuple of agents.
         lost: How many successes on each agent have lost their results.
     """
 
@@ -462,7 +464,9 @@ class AttemptTable(Struct):
         The table may change between two pages.
         """
         places = self.agents.get(job, {}).items()
-        wanted = {position for place, position in places if _split_place(place)[1] == holders}
+        wanted = {
+            position: place for place, position in places if _split_place(place)[1] == holders
+        }
         for page in pages:
             rows = _ROW.iter_unpack(self.pages.get(job, {}).get(page, b""))
             found: list[tuple[int, int]] = []
@@ -470,7 +474,8 @@ class AttemptTable(Struct):
                 if row[2] not in wanted:
                     continue
                 reason, attempt, *_, flags, status, _message, _error_line = row
-                if _is_success(reason, flags, status) and not flags & (_IS_STORED | _IS_LOST):
+                is_kept = isinstance(wanted[row[2]], tuple) or _is_success(reason, flags, status)
+                if is_kept and not flags & (_IS_STORED | _IS_LOST):
                     found.append((number, attempt))
             yield page, found
 
@@ -555,7 +560,7 @@ class AttemptTable(Struct):
             self.warned[job] = total
 
     def _count(self, job: JobName, attempt: Attempt, by: int) -> None:
-        if attempt.is_lost and attempt.holders:
+        if attempt.is_lost and attempt.holders and attempt.is_success:
             add_to(self.lost, job, attempt.agent_id, by)
         elif attempt.is_only_on_agents:
             add_to(self.unstored, job, attempt.holders, by)

@@ -104,7 +104,7 @@ def describe_job(
     has_finished = job.ended_at_ms is not None
     count = job.info.count if has_finished else 0
     changes = job.input_changes if has_finished else ()
-    mixed = {change.job for change in changes if 0 < job.count_done_after(change) < job.done}
+    mixed = {change.job for change in changes if job.is_divided_by(change)}
     summary = JobSummary(
         prefix=job.store_prefix,
         owner=job.owner,

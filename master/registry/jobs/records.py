@@ -276,11 +276,13 @@ class InputChange(Value):
         index: The log index of the command that has reopened the job.
         done_after: A little-endian bit set of the reader's instances whose latest success had a
             higher fence.
+        is_fatal: Whether the reader fails if it ends with successes on both sides.
     """
 
     job: JobName
     index: int
     done_after: bytes = b""
+    is_fatal: bool = False
 
     def with_success(self, number: int, fence: int) -> InputChange:
         position, bit = divmod(number, 8)
@@ -623,6 +625,10 @@ class JobRecord(Value):
                 bits[position] &= ~(1 << bit)
         have_no_success = self.again | self.failed | self.withdrawn
         return (int.from_bytes(bits, "little") & ~have_no_success).bit_count()
+
+    def is_divided_by(self, change: InputChange) -> bool:
+        """Return whether a finished job has successes from before and from after a change."""
+        return 0 < self.count_done_after(change) < self.done
 
     def without_result(self, number: int) -> JobRecord:
         """Return the job with this instance marked as closed without a result."""

@@ -204,6 +204,8 @@ class JobsState:
             return JobState.FAILED
         if record.withdrawn:
             return JobState.CANCELLED
+        if any(change.is_fatal and record.is_divided_by(change) for change in record.input_changes):
+            return JobState.FAILED
         return JobState.DONE
 
     def find_outcome(self, record: JobRecord, number: int | None) -> JobState | None:

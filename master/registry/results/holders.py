@@ -23,7 +23,7 @@ from trimast.model.releases import FeatureGate
 HOLDERS_MAX: Final = 3
 
 Results = tuple[tuple[int, int], ...]
-"""The number and the successful attempt of each of some instances."""
+"""The number and the deciding attempt of each of some instances."""
 
 
 class RecordCopies(Command):
@@ -117,6 +117,14 @@ def has_other_holder(state: RegistryState, holders: Holders, agent_id: AgentId) 
     """Return whether another of the holders is neither absent nor about to leave."""
     others = (state.agents.get(holder) for holder in holders if holder != agent_id)
     return any(agent is not None and agent.rules.accepts_tasks for agent in others)
+
+
+def is_dependable(state: RegistryState, agent_id: AgentId) -> bool:
+    """Return whether a holder stays, responds, and has verified its disk since its last boot."""
+    agent = state.agents.get(agent_id)
+    if agent is None or not agent.rules.accepts_tasks:
+        return False
+    return agent.absence is None and not agent.is_audit_due
 
 
 def order_for_reading(state: RegistryState, holders: Holders) -> Holders:

@@ -61,6 +61,8 @@ def is_unfetched(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool
         return False
     if job.ended_at_ms is None:
         return True
+    if not job.done and state.follows(FeatureGate.COPY_LAST_ATTEMPTS):
+        return False  # Its holders have only logs.
     if state.agents.keys().isdisjoint(state.jobs.attempts.list_holders(job.info.name)):
         return False
     chosen = {} if state.policy is None else dict(state.policy.values)
@@ -76,8 +78,25 @@ def must_stay(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
 
 
 def needs_results(state: RegistryState, job: JobRecord) -> bool:
-    """Return whether the results of a job must stay, and so need two holders."""
+    """Return whether the results of a job must stay."""
     return job.info.name in state.jobs.readers or is_unfetched(state, job, state.clock_ms)
+
+
+def is_copied(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether the last attempts of a job get a second holder."""
+    if job.has_results:
+        return True
+    is_batch = not (job.info.policy.is_service or job.has_only_logs)
+    return is_batch and state.follows(FeatureGate.COPY_LAST_ATTEMPTS)
+
+
+def wants_copies(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether the files of a job need two holders now. Logs do until they may expire."""
+    if needs_results(state, job):
+        return True
+    if job.is_fetched or not is_copied(state, job) or (job.has_results and job.done):
+        return False
+    return job.ended_at_ms is None or state.clock_ms < job.ended_clock_ms + RETRY_WINDOW_MS
 
 
 def keeps_results_of(state: RegistryState, name: JobName, fence: int) -> bool:

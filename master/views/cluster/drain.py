@@ -8,9 +8,11 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
+from trimast.master.leader.results.transfers import FailureKey
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.checkpoints.copies import has_expired
 from trimast.master.registry.jobs.checkpoint_table import Group, Holders
+from trimast.master.registry.results.holders import is_dependable
 from trimast.master.registry.results.needs import needs_results
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
@@ -60,11 +62,8 @@ def find_sole_copies(
 
 
 def _is_dependable(registry: RegistryState, leader: LeaderState | None, agent_id: AgentId) -> bool:
-    """Return whether a holder stays, responds, and has verified its disk since its last boot."""
-    agent = registry.agents.get(agent_id)
-    if agent is None or not agent.rules.accepts_tasks:
-        return False
-    if agent.absence is not None or agent.is_audit_due:
+    """Return whether a holder is dependable by the registry, and by what the leader knows."""
+    if not is_dependable(registry, agent_id):
         return False
     return leader is None or agent_id not in leader.agents.outages
 
@@ -96,13 +95,20 @@ def explain_delay(leader: LeaderState, agent_id: AgentId, copies: SoleCopies) ->
 
 def _list_under_replication(leader: LeaderState, copies: SoleCopies) -> Iterator[UnderReplication]:
     for group, count in copies.results.items():
-        yield leader.result_copies.find_under_replication(group.job) or UnderReplication(
+        yield leader.transfers.find_under_replication(group.job) or UnderReplication(
             Cause.COPYING, count
         )
     for group, count in copies.checkpoints.items():
-        if not leader.evacuation.has_target(group):
+        if not leader.transfers.has_target(group):
             yield UnderReplication(Cause.NO_TARGET, count)
-        elif group.job in leader.evacuation.failed_targets:
+        elif _has_failed(leader, group):
             yield UnderReplication(Cause.COPY_FAILED, count)
         else:
             yield UnderReplication(Cause.COPYING, count)
+
+
+def _has_failed(leader: LeaderState, group: Group) -> bool:
+    """Return whether the copy of a group of checkpoints has failed lately."""
+    sources = filter(None, map(leader.agents.link_of.get, group.holders))
+    keys = (FailureKey(source.link_id, group.job, is_checkpoint=True) for source in sources)
+    return any(map(leader.transfers.list_failures, keys))

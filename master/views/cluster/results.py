@@ -20,7 +20,7 @@ def find_under_replication(state: LeaderState, job: JobRecord) -> UnderReplicati
     """Return which results of a job are on fewer than two agents, and why."""
     registry = state.registry
     name = job.info.name
-    shortfall = state.result_copies.find_under_replication(name)
+    shortfall = state.transfers.find_under_replication(name)
     # The leader stops tracking a job once all its holders are removed.
     is_wanted = shortfall is not None or (job.has_results and not job.is_fetched)
     if is_wanted and (removed := _count_removed(registry, name)):
@@ -43,7 +43,7 @@ def _count_removed(registry: RegistryState, name: JobName) -> int:
 
 def count_given_up(state: LeaderState) -> Counter[JobName]:
     """Return how many of the unreachable results of each job are lost with removed agents."""
-    names = state.result_copies.scarce.get(Cause.UNREACHABLE, ())
+    names = state.transfers.scarce.get(Cause.UNREACHABLE, ())
     return +Counter({name: _count_removed(state.registry, name) for name in names})
 
 
@@ -51,7 +51,7 @@ def summarize_under_replication(
     state: LeaderState, given_up: Counter[JobName]
 ) -> list[UnderReplicatedResults]:
     """Return the jobs whose results lack a copy, apart from `given_up`. Their names are keys."""
-    scarce = dict(state.result_copies.scarce)
+    scarce = dict(state.transfers.scarce)
     unreachable = scarce.get(Cause.UNREACHABLE, {}).items()
     scarce[Cause.UNREACHABLE] = {
         name: shortfall for name, shortfall in unreachable if shortfall.count > given_up[name]

@@ -273,6 +273,61 @@ class RenewLeaseReply(_message.Message):
 Global___RenewLeaseReply: _TypeAlias = RenewLeaseReply  # noqa: Y015
 
 @_typing.final
+class GiveUpCopiesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    COPIES_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    @_builtins.property
+    def copies(self) -> Global___HeldCopies: ...
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        copies: Global___HeldCopies | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "copies", b"copies"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GiveUpCopiesRequest: _TypeAlias = GiveUpCopiesRequest  # noqa: Y015
+
+@_typing.final
+class HeldCopies(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOB_FIELD_NUMBER: _builtins.int
+    FENCE_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    CHECKPOINTS_FIELD_NUMBER: _builtins.int
+    job: _builtins.str
+    fence: _builtins.int
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___VerifyResults.Result]:
+        """At most 1,000 of each."""
+
+    @_builtins.property
+    def checkpoints(self) -> _containers.RepeatedCompositeFieldContainer[Global___CheckpointId]: ...
+    def __init__(
+        self,
+        *,
+        job: _builtins.str = ...,
+        fence: _builtins.int = ...,
+        results: _abc.Iterable[Global___VerifyResults.Result] | None = ...,
+        checkpoints: _abc.Iterable[Global___CheckpointId] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpoints", b"checkpoints", "fence", b"fence", "job", b"job", "results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HeldCopies: _TypeAlias = HeldCopies  # noqa: Y015
+
+@_typing.final
 class FindCheckpointsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -427,7 +482,6 @@ class FindRunningReply(_message.Message):
 
     IS_RUNNING_FIELD_NUMBER: _builtins.int
     IS_UNFETCHED_FIELD_NUMBER: _builtins.int
-    JOB_INDEX_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def is_running(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
         """One for each launch. A service has no results, and so never counts as running. A finished job
@@ -438,22 +492,15 @@ class FindRunningReply(_message.Message):
     def is_unfetched(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
         """One for each launch, or none from a leader that does not know what was fetched."""
 
-    @_builtins.property
-    def job_index(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """For each launch, the log index of the job with that name, or 0 if there is no such job. There
-        are none until all masters keep results.
-        """
-
     def __init__(
         self,
         *,
         is_running: _abc.Iterable[_builtins.bool] | None = ...,
         is_unfetched: _abc.Iterable[_builtins.bool] | None = ...,
-        job_index: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_running", b"is_running", "is_unfetched", b"is_unfetched", "job_index", b"job_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_running", b"is_running", "is_unfetched", b"is_unfetched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -752,6 +799,7 @@ class Hello(_message.Message):
     SHARES_GPUS_FIELD_NUMBER: _builtins.int
     COPIES_RESULTS_FIELD_NUMBER: _builtins.int
     HOLDS_LEASES_FIELD_NUMBER: _builtins.int
+    SEALS_RESULTS_FIELD_NUMBER: _builtins.int
     CAN_BE_NODE_FIELD_NUMBER: _builtins.int
     HAS_SHARED_MOUNTS_FIELD_NUMBER: _builtins.int
     EXCHANGES_FILES_FIELD_NUMBER: _builtins.int
@@ -788,6 +836,7 @@ class Hello(_message.Message):
     shares_gpus: _builtins.bool
     copies_results: _builtins.bool
     holds_leases: _builtins.bool
+    seals_results: _builtins.bool
     can_be_node: _builtins.bool
     """It can be one of the machines of a job with `nodes`."""
     has_shared_mounts: _builtins.bool
@@ -839,6 +888,7 @@ class Hello(_message.Message):
         shares_gpus: _builtins.bool = ...,
         copies_results: _builtins.bool = ...,
         holds_leases: _builtins.bool = ...,
+        seals_results: _builtins.bool = ...,
         can_be_node: _builtins.bool = ...,
         has_shared_mounts: _builtins.bool = ...,
         exchanges_files: _builtins.bool = ...,
@@ -847,7 +897,7 @@ class Hello(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "exchanges_files", b"exchanges_files", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "exchanges_files", b"exchanges_files", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "seals_results", b"seals_results", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1594,8 +1644,10 @@ class CheckpointPlan(_message.Message):
     RESUME_FIELD_NUMBER: _builtins.int
     IS_TAKEN_AFTER_SUCCESS_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
+    CARRIES_RESULTS_FIELD_NUMBER: _builtins.int
     directory: _builtins.str
     is_taken_after_success: _builtins.bool
+    carries_results: _builtins.bool
     @_builtins.property
     def id(self) -> Global___CheckpointId: ...
     @_builtins.property
@@ -1610,10 +1662,11 @@ class CheckpointPlan(_message.Message):
         resume: Global___CheckpointSource | None = ...,
         is_taken_after_success: _builtins.bool = ...,
         changes: _abc.Iterable[Global___CheckpointSource] | None = ...,
+        carries_results: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "resume", b"resume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "directory", b"directory", "id", b"id", "is_taken_after_success", b"is_taken_after_success", "resume", b"resume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["carries_results", b"carries_results", "changes", b"changes", "directory", b"directory", "id", b"id", "is_taken_after_success", b"is_taken_after_success", "resume", b"resume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2720,6 +2773,7 @@ class ResultsCopied(_message.Message):
     MISSING_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     IS_JOB_AT_FAULT_FIELD_NUMBER: _builtins.int
+    FAILED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     error: _builtins.str
     is_job_at_fault: _builtins.bool
@@ -2731,6 +2785,8 @@ class ResultsCopied(_message.Message):
     def damaged(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def missing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def failed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -2741,10 +2797,11 @@ class ResultsCopied(_message.Message):
         missing: _abc.Iterable[_builtins.int] | None = ...,
         error: _builtins.str = ...,
         is_job_at_fault: _builtins.bool = ...,
+        failed: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "damaged", b"damaged", "empty", b"empty", "error", b"error", "is_job_at_fault", b"is_job_at_fault", "missing", b"missing", "number", b"number"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "damaged", b"damaged", "empty", b"empty", "error", b"error", "failed", b"failed", "is_job_at_fault", b"is_job_at_fault", "missing", b"missing", "number", b"number"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

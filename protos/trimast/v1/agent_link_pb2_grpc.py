@@ -122,6 +122,11 @@ class RunningJobsStub:
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.FromString,
                 _registered_method=True)
+        self.GiveUpCopies = channel.unary_unary(
+                '/trimast.v1.RunningJobs/GiveUpCopies',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.GiveUpCopiesRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.HeldCopies.FromString,
+                _registered_method=True)
         self.RenewLease = channel.unary_unary(
                 '/trimast.v1.RunningJobs/RenewLease',
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.RenewLeaseRequest.SerializeToString,
@@ -163,6 +168,13 @@ class RunningJobsServicer:
 
     def FindCheckpoints(self, request, context):
         """Which of its checkpoints an agent must keep.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GiveUpCopies(self, request, context):
+        """Removes an agent from the holders of what another agent has too. Returns what it may delete.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -213,6 +225,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.FindCheckpoints,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.SerializeToString,
+            ),
+            'GiveUpCopies': grpc.unary_unary_rpc_method_handler(
+                    servicer.GiveUpCopies,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.GiveUpCopiesRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.HeldCopies.SerializeToString,
             ),
             'RenewLease': grpc.unary_unary_rpc_method_handler(
                     servicer.RenewLease,
@@ -316,6 +333,33 @@ class RunningJobs:
             '/trimast.v1.RunningJobs/FindCheckpoints',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GiveUpCopies(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/GiveUpCopies',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.GiveUpCopiesRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.HeldCopies.FromString,
             options,
             channel_credentials,
             insecure,

@@ -42,6 +42,8 @@ class RunningJobsStub:
     """Whether another agent may read the results of a job, because one of its tasks needs them."""
     FindCheckpoints: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.FindCheckpointsRequest, _agent_link_pb2.FindCheckpointsReply]
     """Which of its checkpoints an agent must keep."""
+    GiveUpCopies: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.GiveUpCopiesRequest, _agent_link_pb2.HeldCopies]
+    """Removes an agent from the holders of what another agent has too. Returns what it may delete."""
     RenewLease: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.RenewLeaseRequest, _agent_link_pb2.RenewLeaseReply]
     """Extends the lease of an agent's tasks. It fails while the agent has an outage."""
     JoinRound: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.JoinRoundRequest, _agent_link_pb2.JoinRoundReply]
@@ -75,6 +77,14 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.FindCheckpointsRequest, _abc.Awaitable[_agent_link_pb2.FindCheckpointsReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.FindCheckpointsReply]:
         """Which of its checkpoints an agent must keep."""
+
+    @_abc_1.abstractmethod
+    def GiveUpCopies(
+        self,
+        request: _agent_link_pb2.GiveUpCopiesRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.GiveUpCopiesRequest, _abc.Awaitable[_agent_link_pb2.HeldCopies]],
+    ) -> _abc.Awaitable[_agent_link_pb2.HeldCopies]:
+        """Removes an agent from the holders of what another agent has too. Returns what it may delete."""
 
     @_abc_1.abstractmethod
     def RenewLease(

@@ -7,9 +7,10 @@ from aiohttp.test_utils import make_mocked_request
 from aiohttp.web import UrlMappingMatchInfo
 
 from tests.harness.agent.one_agent import AGENT, task_info
+from tests.harness.agent.packs import create_reader
 from trimast.agent.auth import owners
 from trimast.agent.auth.owners import OrderedLaunches, RequestOwners
-from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.packs.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
@@ -40,7 +41,7 @@ def launched(directory: Path) -> Sandboxes:
 def find_owner(boxes: Sandboxes, path: str, names: dict[str, str]) -> Owner | None:
     match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
     request = make_mocked_request("GET", path, match_info=match_info)
-    return RequestOwners(boxes, PathLookup(boxes, Path("/w"))).owner_of_request(request)
+    return RequestOwners(PathLookup(create_reader(boxes), Path("/w"))).owner_of_request(request)
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from tests.harness.agent.job_tasks import KEY
 from tests.harness.agent.one_agent import AGENT
+from tests.harness.agent.packs import create_builder
 from trimast.agent.checkpoints.archive import CheckpointLost
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
-from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
+from trimast.agent.packs.segments import HeldCheckpoint
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -27,7 +28,7 @@ class Gang:
     def __init__(self, root: Path) -> None:
         self.directories: list[Path] = []
         self.taken: list[HeldCheckpoint] = []
-        self.storage = CheckpointStorage(root / "checkpoints")
+        self.builder = create_builder(root / "checkpoints")
         self._sandboxes = Sandboxes(root / "sandboxes", owner_of=lambda *_: "ann")
         self._plans: list[CheckpointPlan] = []
         self._attempt = 0
@@ -48,7 +49,7 @@ class Gang:
 
     def stop(self) -> None:
         members = zip(self.directories, self._plans, strict=True)
-        self.taken = [self.storage.take(path.parent, plan, StopFlag()) for path, plan in members]
+        self.taken = [self.builder.take(path.parent, plan, StopFlag()) for path, plan in members]
         self._attempt += 1
 
     def start(self) -> None:
@@ -68,7 +69,7 @@ class Gang:
                 plan = replace(plan, resume=CheckpointSource(held.id, held.digest, held.size_bytes))
             sandbox = self._sandboxes.create(AGENT, KEY, fence)
             (sandbox / "stderr").touch()
-            asyncio.run(CheckpointDownloader(self.storage).restore(plan, sandbox, None, NO_WAIT))
+            asyncio.run(CheckpointDownloader(self.builder).restore(plan, sandbox, None, NO_WAIT))
             self.directories.append(sandbox / "ckpt")
             self._plans.append(plan)
 
@@ -141,7 +142,7 @@ def test_a_file_and_a_directory_of_one_name_are_a_conflict(gang: Gang) -> None:
 def test_no_member_starts_with_the_damaged_changes_of_another(gang: Gang) -> None:
     gang.write(2, "model", "weights")
     gang.stop()
-    segment = gang.storage.path_of(gang.taken[2]) / "0"
+    segment = gang.builder.store.path_of_checkpoint(gang.taken[2]) / "0"
     segment.write_bytes(segment.read_bytes().replace(b"weights", b"WEIGHTS"))
     with pytest.raises(CheckpointLost):
         gang.start()

@@ -6,7 +6,6 @@ import os
 import shutil
 import stat
 import threading
-from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -15,25 +14,30 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.agent.disk_rig import Leader, create_collector
 from tests.harness.agent.job_tasks import KEY
 from tests.harness.agent.one_agent import AGENT, welcomed_agent
+from tests.harness.agent.packs import create_builder, seal
 from tests.harness.certificates import NOW, Known, identity_of
 from tests.harness.conditions import until
 from trimast.agent.auth.guard import AGENT_ROUTES
 from trimast.agent.checkpoints import archive, uploads
-from trimast.agent.checkpoints import retention as retention_module
 from trimast.agent.checkpoints.archive import CheckpointLost, check_unchanged
+from trimast.agent.checkpoints.builder import CheckpointBuilder, RunningCopy
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.checkpoints.listing import list_directory
-from trimast.agent.checkpoints.retention import CheckpointRetention, FindNeeds
 from trimast.agent.checkpoints.snapshot import DirectoryWatch, Snapshot
-from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.core.tasks.task import FullDisk
-from trimast.agent.sandbox.checksums import Checksums, Integrity
+from trimast.agent.disk import collector as collector_module
+from trimast.agent.disk.collector import Collector
+from trimast.agent.packs.output_routes import OutputRoutes
+from trimast.agent.packs.reader import Reader
+from trimast.agent.packs.sealer import Sealer
+from trimast.agent.packs.transfer import TransferRoutes
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.settings import NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
-from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.peer_routes import PeerRoute
 from trimast.auth.identification import Identifier
@@ -51,6 +55,7 @@ from trimast.model.jobs.checkpoints import (
 from trimast.model.jobs.results import InputRead, ResultPlan
 from trimast.net.server.http_guard import HttpAccess
 from trimast.net.server.http_server import HttpServer, new_application
+from trimast.output.protocol import FileQuery
 
 PLAN = CheckpointPlan("sub/ckpt", CheckpointId(JobName("j"), 5, 0, 0, 7))
 UNREACHABLE = CheckpointHolder("gone", "127.0.0.1:1")
@@ -69,8 +74,9 @@ class Attempts:
         self.restored = root / "next" / PLAN.directory
         self.restored.mkdir(parents=True)
         (self.restored / "from the project").touch()
-        self.storage = CheckpointStorage(root / "first")
-        self.other_storage = CheckpointStorage(root / "second")
+        self.storage = create_builder(root / "first")
+        self.other_storage = create_builder(root / "second")
+        self.reader = Reader(self.sandboxes, self.storage.store, threading.Lock())
 
     def take(self) -> CheckpointSource:
         held = self.storage.take(self.sandbox, PLAN, StopFlag(), bytes_max=10**7)
@@ -80,12 +86,16 @@ class Attempts:
         source = self.take()
         (self.root / "store").mkdir(exist_ok=True)
         plan = ResultPlan((), f"file://{self.root}/store", "ann/j.5.0/0/0")
-        uploader = uploads.CheckpointUploader(self.storage, (), lambda _user: "", lambda: False)
-        if not asyncio.run(uploader.upload(self.storage.list_held()[0], plan, self.sandbox)):
+        uploader = uploads.CheckpointUploader(
+            self.storage.store, (), lambda _user: "", lambda: False
+        )
+        if not asyncio.run(
+            uploader.upload(self.storage.store.list_checkpoints()[0], plan, self.sandbox)
+        ):
             return None
         return replace(source, store=plan.store, prefix=checkpoint_prefix(plan.prefix))
 
-    def restore(self, source: CheckpointSource, storage: CheckpointStorage) -> None:
+    def restore(self, source: CheckpointSource, storage: CheckpointBuilder) -> None:
         plan = replace(PLAN, resume=source)
         asyncio.run(CheckpointDownloader(storage).restore(plan, self.root / "next", None, NO_WAIT))
 
@@ -97,8 +107,8 @@ class Attempts:
         identifier = Identifier("blue", known, lambda: NOW)
         app = new_application()
         app.middlewares.append(HttpAccess(identifier, AGENT_ROUTES).middleware)
-        outputs = OutputRoutes(self.sandboxes, threading.Lock())
-        PeerRoute(identifier, authorize, outputs, self.storage).mount(app)
+        transfers = TransferRoutes(self.reader, Sealer(self.reader.store, self.reader.rotation))
+        PeerRoute(identifier, authorize, OutputRoutes(self.reader), transfers).mount(app)
         tls = identity_of(self.root, known, IdentityKind.AGENT, "source").server_context()
         reader = identity_of(self.root, known, IdentityKind.AGENT, "reader")
         server = HttpServer(app, host="127.0.0.1", port=0, tls=tls)
@@ -154,8 +164,7 @@ def test_a_directory_arrives_unchanged_on_every_route(attempts: Attempts, seed: 
     assert stored is not None
     asyncio.run(attempts.copy_with_tls(replace(source, holders=(UNREACHABLE,))))
     for wanted, agent in ((source, "first"), (source, "first"), (source, "second"), (stored, "x")):
-        restarted = CheckpointStorage(attempts.root / agent)
-        restarted.load()
+        restarted = create_builder(attempts.root / agent)
         attempts.restore(wanted, restarted)
         assert list_contents(attempts.restored) == expected
         (attempts.restored / "state").write_text("step 6")
@@ -186,20 +195,21 @@ def test_a_holder_with_a_truncated_file_stops_offering_it(attempts: Attempts) ->
     os.truncate(attempts.left / "weights", 5)
     with pytest.raises(CheckpointLost):
         asyncio.run(attempts.copy_with_tls(source))
-    assert [path.name for path in attempts.root.glob("second/**/*")] == [".trash"]
+    assert not any(attempts.root.glob("second/*/*"))
 
 
 @pytest.mark.parametrize("name", ["0", "record.v1"])
 def test_a_damaged_earlier_copy_is_replaced(attempts: Attempts, name: str) -> None:
     source = attempts.take()
     attempts.other_storage.add_copy(
-        source, "ann", attempts.storage.read(attempts.storage.list_held()[0])
+        source,
+        "ann",
+        attempts.storage.store.read_checkpoint(attempts.storage.store.list_checkpoints()[0]),
     )
     asyncio.run(CheckpointDownloader(attempts.other_storage).copy(source, "ann", NO_WAIT))
-    [path] = attempts.root.glob(f"second/*/{name}")
+    [path] = attempts.root.glob(f"second/.checkpoints/*/{name}")
     path.write_bytes(bytes(path.stat().st_size))
-    attempts.other_storage = CheckpointStorage(attempts.root / "second")
-    attempts.other_storage.load()
+    attempts.other_storage = create_builder(attempts.root / "second")
     asyncio.run(attempts.copy_with_tls(source))
     attempts.restore(source, attempts.other_storage)
     assert list_contents(attempts.restored) == list_contents(attempts.left)
@@ -210,12 +220,12 @@ def test_a_deletion_that_fails_on_a_full_disk_can_be_repeated(attempts: Attempts
         raise OSError(errno.ENOSPC, "full")
 
     attempts.take()
-    [held] = attempts.storage.list_held()
+    [held] = attempts.storage.store.list_checkpoints()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "rename", refuse)
         with pytest.raises(OSError, match="full"):
-            attempts.storage.delete(held)
-    attempts.storage.delete(held)
+            attempts.storage.store.delete_checkpoint(held)
+    attempts.storage.store.delete_checkpoint(held)
     assert not any(attempts.root.glob("first/*/*"))
 
 
@@ -226,7 +236,7 @@ def test_a_permit_opens_only_its_own_instance(attempts: Attempts, permitted: int
 
 
 def test_a_copy_leaves_the_reserve_free(attempts: Attempts) -> None:
-    attempts.other_storage = CheckpointStorage(attempts.root / "second", reserve_bytes=2**60)
+    attempts.other_storage = create_builder(attempts.root / "second", room=Size())
     with pytest.raises(NoSpace):
         asyncio.run(attempts.copy_with_tls(attempts.take()))
 
@@ -305,73 +315,60 @@ def test_a_hung_store_does_not_keep_the_next_attempt_waiting(
 
 @pytest.mark.parametrize("need", [*CheckpointNeed, "of a later release", None])
 def test_only_the_leader_ends_a_checkpoint(attempts: Attempts, need: str | None) -> None:
-    async def find_needs(_agent: str, _ids: Sequence[CheckpointId]) -> list[str] | None:
-        return None if need is None else [need]
+    async def collect() -> None:
+        await asyncio.gather(*(await collector.collect_checkpoints()).values())
 
-    def boot(incarnation: str, sandboxes: list[Path]) -> Checksums:
-        checksums = Checksums(attempts.sandboxes.root, incarnation, threading.Lock())
-        checksums.recover(sandboxes, running=())
-        return checksums
-
-    checksums = boot("first", [])
-    checksums.record(attempts.sandbox)
+    (attempts.sandbox / "stdout").write_text("log")
     attempts.take()
-    retention = CheckpointRetention(
-        welcomed_agent().state,
-        attempts.storage,
-        find_needs,
-        sandboxes=attempts.sandboxes,
-        checksums=checksums,
-        on_resized=lambda _sandbox: None,
-    )
-    asyncio.run(retention.collect())
+    seal(attempts.reader, attempts.sandbox)
+    collector = make_collector(attempts, attempts.sandboxes, need)
+    asyncio.run(collect())
     is_kept = need not in (CheckpointNeed.OBSOLETE, CheckpointNeed.SUPERSEDED)
-    assert any(attempts.root.glob("first/*/*")) is is_kept
-    assert ("ann" in retention.list_sizes()) is is_kept
-    assert attempts.left.exists() is (need != CheckpointNeed.SUPERSEDED)
-    assert boot("second", [attempts.sandbox]).verify(attempts.sandbox) is Integrity.INTACT
+    assert any(attempts.root.glob("first/.checkpoints/*")) is is_kept
+    assert ("ann" in list_payers(collector)) is is_kept
+    [run] = attempts.reader.list_launches(KEY)
+    paths = [fields["path"] for fields, _ in attempts.reader.read(run, FileQuery("*"))]
+    assert "stdout" in paths
+    assert ("sub/ckpt/state" in paths) is (need != CheckpointNeed.SUPERSEDED)
 
 
 def test_a_slow_deletion_keeps_no_checkpoint_of_another_user(
     attempts: Attempts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def find_needs(_agent: str, ids: Sequence[CheckpointId]) -> list[str]:
-        return [CheckpointNeed.SUPERSEDED] * len(ids)
-
     async def story() -> None:
-        collecting = asyncio.create_task(retention.keep_collecting())
+        collecting = asyncio.create_task(collector.keep_collecting_checkpoints())
         try:
-            await until(lambda: retention.list_sizes().keys() == {"ann"})
+            await until(lambda: list_payers(collector) == {"ann"})
         finally:
             may_finish.set()
-        await until(lambda: not retention.list_sizes())
+        await until(lambda: not list_payers(collector))
         collecting.cancel()
 
+    def rewrite_slowly(_store, attempt):
+        if attempt == PLAN.id:
+            may_finish.wait()
+
     may_finish = threading.Event()
-    monkeypatch.setattr(retention_module, "INTERVAL_S", 0.01)
-    monkeypatch.setattr(retention_module, "delete_directory", lambda *_: may_finish.wait())
+    monkeypatch.setattr(collector_module, "CHECKPOINT_INTERVAL_S", 0.01)
+    monkeypatch.setattr(collector_module, "keep_only_streams", rewrite_slowly)
     attempts.take()
     sandbox = Sandboxes(attempts.root / "other", owner_of=lambda *_: "bob").create(AGENT, KEY, 8)
     shutil.copytree(attempts.left, sandbox / PLAN.directory)
     plan = replace(PLAN, id=replace(PLAN.id, number=1, fence=8))
     attempts.storage.take(sandbox, plan, StopFlag(), bytes_max=10**7)
-    retention = make_retention(attempts, attempts.sandboxes, find_needs)
-    assert retention.list_sizes().keys() == {"ann", "bob"}
+    collector = make_collector(attempts, attempts.sandboxes, CheckpointNeed.SUPERSEDED)
+    assert list_payers(collector) == {"ann", "bob"}
     asyncio.run(story())
 
 
-def make_retention(
-    attempts: Attempts, sandboxes: Sandboxes, find_needs: FindNeeds = lambda *_: asyncio.sleep(0)
-) -> CheckpointRetention:
-    """By default, no leader responds."""
-    return CheckpointRetention(
-        welcomed_agent().state,
-        attempts.storage,
-        find_needs,
-        sandboxes=sandboxes,
-        checksums=Checksums(sandboxes.root, "first", threading.Lock()),
-        on_resized=lambda _sandbox: None,
-    )
+def make_collector(attempts: Attempts, sandboxes: Sandboxes, need: str | None = None) -> Collector:
+    return create_collector(welcomed_agent().state, attempts.storage.store, sandboxes, Leader(need))
+
+
+def list_payers(collector: Collector) -> set[str]:
+    """Return the users in whose accounts there are checkpoints."""
+    groups = collector.list_groups(0)
+    return {group.owner for group in groups if isinstance(group.key, CheckpointId)}
 
 
 @pytest.mark.parametrize(("job_index", "payer"), [(5, "bob"), (8, "ann")])
@@ -381,8 +378,7 @@ def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
     attempts.take()
     handover = Handover(PLAN.id.job, job_index, 9, "bob")
     sandboxes = Sandboxes(attempts.root / "empty", find_handover={"j": handover}.get)
-    retention = make_retention(attempts, sandboxes)
-    assert list(retention.list_sizes()) == [payer]
+    assert list_payers(make_collector(attempts, sandboxes)) == {payer}
 
 
 def test_a_checkpoint_with_a_file_from_the_time_of_a_full_disk_is_refused(tmp_path: Path) -> None:
@@ -401,7 +397,8 @@ def take_snapshot(attempts: Attempts, round_ms: int) -> CheckpointSource:
         snapshot.pin()
         snapshot.confirm()
         copy_id = replace(PLAN.id, fence=round_ms)
-        held = attempts.storage.take_snapshot(copy_id, "ann", snapshot, StopFlag())
+        copy = RunningCopy(copy_id, PLAN, "ann", StopFlag())
+        held = attempts.storage.take_snapshot(copy, snapshot)
     return CheckpointSource(held.id, held.digest, held.size_bytes)
 
 
@@ -414,19 +411,21 @@ def test_only_changed_files_travel_unless_the_earlier_copy_is_damaged(
     (attempts.left / "weights").write_bytes(b"1" * 100_000)
     asyncio.run(attempts.copy_with_tls(take_snapshot(attempts, 1_000)))
     if is_damaged:
-        max(attempts.root.glob("second/*/[0-9]*"), key=os.path.getsize).write_bytes(bytes(10**6))
+        max(attempts.root.glob("second/.checkpoints/*/[0-9]*"), key=os.path.getsize).write_bytes(
+            bytes(10**6)
+        )
     with (attempts.left / "weights").open("r+b") as weights:
         weights.write(b"2" * 100_000)
     source = attempts.take() if has_exited else take_snapshot(attempts, 2_000)
     sent: list[bytes] = []
-    read = attempts.storage.read
+    read = attempts.storage.store.read_checkpoint
 
     def read_and_count(*arguments):
         for chunk in read(*arguments):
             sent.append(chunk)
             yield chunk
 
-    monkeypatch.setattr(attempts.storage, "read", read_and_count)
+    monkeypatch.setattr(attempts.storage.store, "read_checkpoint", read_and_count)
     asyncio.run(attempts.copy_with_tls(source))
 
     assert (sum(map(len, sent)) < 101_000) != is_damaged
@@ -445,4 +444,7 @@ def test_a_copy_survives_a_rewrite_in_place_and_shares_its_unchanged_files(
         weights.write(b"2")
     attempts.restore(source, attempts.storage)
     assert (attempts.restored / "weights").read_bytes() == b"1" * 100_000
-    assert max(attempts.root.glob("first/*/[0-9]*"), key=os.path.getsize).stat().st_nlink == 2
+    assert (
+        max(attempts.root.glob("first/.checkpoints/*/[0-9]*"), key=os.path.getsize).stat().st_nlink
+        == 2
+    )

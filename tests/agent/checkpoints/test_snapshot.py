@@ -10,15 +10,16 @@ from random import Random
 
 import pytest
 
+from tests.harness.agent.packs import create_builder
 from tests.simulation.seeds import with_long
 from trimast.agent.checkpoints import snapshot as snapshot_module
 from trimast.agent.checkpoints.archive import Unpacker
-from trimast.agent.checkpoints.segments import COPIED_BYTES_MAX, StillChanging
+from trimast.agent.checkpoints.builder import RunningCopy
 from trimast.agent.checkpoints.snapshot import DirectoryWatch, Snapshot
-from trimast.agent.checkpoints.storage import CheckpointStorage
+from trimast.agent.packs.segments import COPIED_BYTES_MAX, StillChanging
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.model.ids import JobName
-from trimast.model.jobs.checkpoints import CheckpointId
+from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan
 
 NAMES = ["a", "b", "log", "sub/c", "sub/d"]
 FILE_CALLS = {"lstat", "fstat", "pread", "scandir", "open", "ioctl", "link", "sleep"}
@@ -37,7 +38,7 @@ class Scene:
         self.directory = root / "sandbox/ckpt"
         (self.directory / "sub").mkdir(parents=True)
         self.watch = DirectoryWatch(root / "sandbox", "ckpt")
-        self.storage = CheckpointStorage(root / "checkpoints")
+        self.builder = create_builder(root / "checkpoints")
         self.states: list[dict[str, bytes]] = [{}]
         self.rounds = 0
 
@@ -74,13 +75,19 @@ class Scene:
         with closing(Snapshot(self.watch, StopFlag())) as snapshot:
             snapshot.pin()
             snapshot.confirm()
-            copy_id = CheckpointId(JobName("j"), 1, 0, 0, self.rounds)
-            return self.storage.take_snapshot(copy_id, "ann", snapshot, StopFlag())
+            return self.keep(snapshot)
+
+    def keep(self, snapshot):
+        copy_id = CheckpointId(JobName("j"), 1, 0, 0, self.rounds)
+        copy = RunningCopy(copy_id, CheckpointPlan("ckpt", copy_id), "ann", StopFlag())
+        return self.builder.take_snapshot(copy, snapshot)
 
     def restore(self, held) -> dict[str, bytes]:
         shutil.rmtree(self.root / "next", ignore_errors=True)
         (self.root / "next/ckpt").mkdir(parents=True)
-        Unpacker(self.root / "next", None, "ckpt").unpack(self.storage.read(held), 0)
+        Unpacker(self.root / "next", None, "ckpt").unpack(
+            self.builder.store.read_checkpoint(held), 0
+        )
         return read_state(self.root / "next/ckpt")
 
     def take_beside(self, write):
@@ -146,8 +153,7 @@ def test_a_file_that_is_replaced_after_the_moment_is_still_copied(tmp_path: Path
         snapshot.pin()
         snapshot.confirm()
         (scene.directory / "a").unlink()
-        copy_id = CheckpointId(JobName("j"), 1, 0, 0, 1)
-        held = scene.storage.take_snapshot(copy_id, "ann", snapshot, StopFlag())
+        held = scene.keep(snapshot)
     assert scene.restore(held) == {"a": bytes(100_000)}
 
 

@@ -12,22 +12,25 @@ from aiohttp.test_utils import TestClient, TestServer
 from tests.harness import conditions
 from tests.harness.agent.disk_rig import Rig, kept, rig, write
 from tests.harness.agent.one_agent import AGENT, KEY, on_disk, said, started, task_info
+from tests.harness.agent.packs import create_reader
 from tests.harness.agent.sandbox_files import get_file, make_deep
 from tests.harness.callers import authenticate_as
 from trimast.agent.core.events import RunTasks
 from trimast.agent.disk import controller, finished, policy
 from trimast.agent.disk.deletions import DeletionRecord
 from trimast.agent.disk.jobs import READ_GRACE_MS
-from trimast.agent.sandbox import output_routes, trash, volumes
+from trimast.agent.packs import output_routes
+from trimast.agent.packs.output_routes import OutputRoutes
+from trimast.agent.sandbox import trash, volumes
 from trimast.agent.sandbox.contents import record_outputs
 from trimast.agent.sandbox.output_files import read_results
-from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, current_user
 from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JobName, LaunchId
 from trimast.model.jobs.volumes import VolumeKey
+from trimast.output.protocol import FileQuery
 from trimast.process import tree_walk
 
 __all__ = ["rig"]
@@ -37,6 +40,12 @@ def results_in(sandbox: Path, pattern: str = "*") -> list[object]:
     return [fields["path"] for fields, _ in read_results(sandbox, pattern, threading.Lock())]
 
 
+def sealed_results(rig: Rig) -> list[object]:
+    [run] = rig.reader.list_all(JobName("job"), None)
+    assert run.sealed is not None
+    return [fields["path"] for fields, _ in rig.reader.read(run, FileQuery("*"))]
+
+
 def test_input_is_no_result_and_is_deleted_at_once_unless_the_task_changed_it(rig: Rig) -> None:
     box = rig.start("job", ref=1, edited=1, data__a=1, mixed__a=0)
     write(box, edited=1, mixed__new=0)
@@ -44,7 +53,8 @@ def test_input_is_no_result_and_is_deleted_at_once_unless_the_task_changed_it(ri
     assert (results_in(box, "r*"), results_in(box, "ref")) == ([], ["ref"])
     rig.end(box)
     rig.collect()
-    assert sorted(path.name for path in box.rglob("*")) == ["edited", "mixed", "new"]
+    assert not box.exists()
+    assert sealed_results(rig) == ["edited", "mixed/new"]
     assert b"unchanged copy" in get_file(rig.boxes, "/jobs/job/files?pattern=ref")[1]
     assert b'"error": ""' in get_file(rig.boxes, "/jobs/job/files?pattern=unwritten")[1]
 
@@ -54,7 +64,7 @@ def test_an_input_that_is_named_as_an_output_stays(rig: Rig) -> None:
     record_outputs(box, ["model"])
     rig.end(box)
     rig.collect()
-    assert os.listdir(box) == results_in(box) == ["model"]
+    assert sealed_results(rig) == ["model"]
 
 
 def test_a_directory_of_input_that_became_a_link_is_not_followed(rig: Rig) -> None:
@@ -75,7 +85,7 @@ def test_input_goes_before_scratch_and_scratch_before_results(rig: Rig) -> None:
     left = []
     for rig.foreign in (50, 63, 73, 83):
         rig.collect()
-        left.append(kept(fetched / "ref", box / "junk", fetched, box / "out/a"))
+        left.append(kept(fetched / "ref", box / "junk", fetched, box))
     assert left[:3] == ["xxxx", "-xxx", "--xx"]
     assert left[3] in ("---x", "--x-")
 
@@ -93,7 +103,7 @@ def test_a_request_for_deleted_scratch_is_an_error(rig: Rig) -> None:
 
 
 def test_the_user_who_holds_the_most_loses_the_oldest_and_no_more(rig: Rig) -> None:
-    boxes = [rig.run("a", "ann", 10), *(rig.run("b", "bob", 10) for _ in range(4))]
+    boxes = [rig.run("a", "ann", 10), *(rig.run(f"b{n}", "bob", 10) for n in range(4))]
     rig.foreign = 46
     rig.collect()
     assert kept(*boxes) == "x-xxx"
@@ -102,9 +112,10 @@ def test_the_user_who_holds_the_most_loses_the_oldest_and_no_more(rig: Rig) -> N
 def test_the_size_of_a_sandbox_has_all_that_is_deleted_with_it(rig: Rig) -> None:
     box = rig.start("job")
     record_outputs(box, ["stdout"])
-    rig.end(box, stdout=0, is_stored=True)
+    rig.end(box, stdout=0, junk=0, is_stored=True)
     rig.collect()
-    assert rig.controller.report.users[0].used_inodes == len(list(box.parents[2].rglob("*")))
+    files = [*box.parents[2].rglob("*"), *rig.root.glob("packs/job/*")]
+    assert rig.controller.report.users[0].used_inodes == len(files)
 
 
 def test_stored_results_go_first_also_after_a_restart(rig: Rig) -> None:
@@ -128,7 +139,7 @@ def test_no_count_or_shortage_deletes_unfetched_results(rig, has_leader):
     rig.running = set()
     rig.unfetched = {"small"}
     rig.collect()
-    assert kept(*boxes) == "--xx"
+    assert kept(*boxes) == "---x"
 
 
 def test_fetched_results_make_room_for_the_unfetched_ones_of_a_larger_user(rig):
@@ -161,8 +172,8 @@ def test_a_running_job_loses_only_failed_attempts_to_a_full_disk_and_that_is_rec
 
 def test_one_user_cannot_push_out_the_results_of_another(rig: Rig) -> None:
     rig.restart(kept_max=3)
-    rig.running = {"many"}
-    boxes = [rig.run("result", "ann"), *(rig.run("many", "carl") for _ in range(4))]
+    rig.running = {f"many{n}" for n in range(4)}
+    boxes = [rig.run("result", "ann"), *(rig.run(job, "carl") for job in sorted(rig.running))]
     rig.collect()
     rig.running = set()
     rig.collect()
@@ -174,7 +185,7 @@ def test_one_user_cannot_push_out_the_results_of_another(rig: Rig) -> None:
 
 def test_a_job_counts_as_running_without_a_leader_and_after_a_retry(rig: Rig) -> None:
     boxes = [rig.run("job") for _ in range(2)]
-    rig.restart(kept_max=1)
+    rig.restart(kept_max=0)
     rig.running, rig.ahead_ms = None, 2 * 10**9
     rig.collect()
     assert kept(*boxes) == "xx"
@@ -194,15 +205,15 @@ def test_a_crash_leaves_no_half_of_a_sandbox(rig: Rig, monkeypatch: pytest.Monke
         patch.setattr(trash, "remove_trees", lambda _paths: None)
         rig.collect()
     rig.restart(kept_max=0)
-    assert rig.boxes.all_launches() == []
+    assert rig.boxes.list_all() == []
     trash.empty_trash(rig.root)
     assert os.listdir(rig.root / trash.TRASH) == []
 
 
 def test_the_reason_is_saved_before_a_deletion(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     after_crash = DeletionRecord(rig.root / ".deletions.json")
-    monkeypatch.setattr(trash, "remove_trees", lambda _paths: after_crash.load())
     rig.restart(kept_max=0)
+    monkeypatch.setattr(rig.reader.store, "delete", lambda *_: after_crash.load())
     rig.run("job")
     rig.collect()
     assert "too many sandboxes" in after_crash.explain(JobName("job"), since=0)
@@ -210,13 +221,14 @@ def test_the_reason_is_saved_before_a_deletion(rig: Rig, monkeypatch: pytest.Mon
 
 def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(output_routes, "RECOVERY_WAIT_S", 0)
-    rig.run("job")
+    write(rig.start("job"), stdout=0)
 
     async def story() -> None:
         boxes, app = Sandboxes(rig.root, needs_recovery=True), web.Application()
         authenticate_as(app, ANYBODY)
-        output_routes.wait_for_recovery(app, boxes)
-        OutputRoutes(boxes, threading.Lock()).mount(app)
+        reader = create_reader(boxes)
+        output_routes.wait_for_recovery(app, reader)
+        OutputRoutes(reader).mount(app)
         async with TestClient(TestServer(app)) as client:
             assert (await client.get("/jobs/job/files")).status == 503
             await boxes.recover(())
@@ -296,7 +308,7 @@ def test_a_cache_goes_before_results_as_far_as_it_is_unused(
     rig.cache.used_units = used_units
     box = rig.run("job", units=50)
     rig.collect()
-    assert box.exists() == is_kept
+    assert (kept(box) == "x") == is_kept
 
 
 def start_task(rig: Rig) -> Path:

@@ -11,14 +11,18 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.agent.one_agent import KEY
+from tests.harness.agent.packs import create_reader
 from tests.harness.launcher.rig import launch_id
 from trimast.agent.launcher import placeholders
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.placeholders import PlaceholderWatch
+from trimast.agent.packs.files import SandboxPath, open_file
+from trimast.agent.packs.reader import Run
 from trimast.agent.sandbox.contents import Contents, FileKind
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
-from trimast.agent.sandbox.files import SandboxPath, open_file
 from trimast.agent.sandbox.placeholders import create_placeholders
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST
 
 TASK = launch_id("task")
@@ -123,7 +127,8 @@ def test_a_placeholder_is_no_result_and_the_agent_never_opens_it(
 ) -> None:
     watch.begin(TASK, str(sandbox))
     with pytest.raises(OSError, match="placeholder"):
-        open_file(SandboxPath(sandbox, "d/a"))
+        run = Run(KEY, 0, 0, 7, SandboxRecord(KEY, 7, sandbox, ""))
+        open_file(create_reader(Sandboxes(sandbox)), SandboxPath(run, "d/a"))
     assert judge(watch, sandbox, "mv d old; echo 1 > old/b") is None
     kinds = [Contents(()).kind_of(path, (sandbox / path).stat()) for path in ("old/a", "old/b")]
     assert kinds == [FileKind.INPUT, FileKind.RESULT]

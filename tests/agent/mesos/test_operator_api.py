@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import threading
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +23,7 @@ from tests.harness.agent.one_agent import (
     uuid,
 )
 from tests.harness.agent.one_executor import EXECUTOR, WHO, agent_with_executor, run_by
+from tests.harness.agent.packs import create_reader
 from tests.harness.callers import authenticate_as
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.dispatch import Agent
@@ -42,10 +42,10 @@ from trimast.agent.mesos.operator_api import (
     fill_state,
     fill_tasks,
 )
+from trimast.agent.packs.files import PathLookup
 from trimast.agent.runtime.exec import ExecProcesses
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage
-from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY
 from trimast.mesos.calls import Steps
@@ -76,7 +76,7 @@ def ask(
     boxes = Sandboxes(place / "slaves")
     if root is not None:
         (boxes.create(AGENT, KEY, 7) / "out").write_bytes(b"0123456789")
-    files = FileCalls(PathLookup(boxes, place), threading.Lock())
+    files = FileCalls(PathLookup(create_reader(boxes), place))
     nested = NestedContainers(ExecProcesses(lambda message: None, Path(os.devnull)), print)
     parents = Parents(state, boxes, lambda key, fence: False)
     api = OperatorApi(

@@ -17,12 +17,16 @@ import pytest
 from tests.harness.agent.build_node import make_tar, make_wheel, start_build_node
 from tests.harness.agent.fetcher_rig import Rig, fetching
 from tests.harness.agent.hostile_archives import zipped
+from tests.harness.agent.one_agent import KEY
+from tests.harness.agent.packs import create_reader
 from trimast.agent.launcher.messages import StartTask, TaskReport
+from trimast.agent.packs.files import SandboxPath, list_directory
+from trimast.agent.packs.reader import Run
 from trimast.agent.sandbox import contents, file_set
 from trimast.agent.sandbox.fetcher import archives
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
-from trimast.agent.sandbox.files import SandboxPath, list_directory
 from trimast.agent.sandbox.output_files import read_results
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.command import Uri
 from trimast.model.units import MIB
 from trimast.process import tree_walk
@@ -156,9 +160,11 @@ def test_a_wide_directory_takes_little_memory(
     monkeypatch.setattr(tree_walk, "SORTED_NAMES_MAX", 200)
     for number in range(1500):
         (tmp_path / f"{number:0250}").touch()
+    reader = create_reader(Sandboxes(tmp_path))
+    run = Run(KEY, 0, 0, 7, SandboxRecord(KEY, 7, tmp_path, ""))
     with memory_below(MIB // 4):
         assert sum(1 for _ in read_results(tmp_path, "*", threading.Lock())) == 1500
-        assert list_directory(SandboxPath(tmp_path, ""), "/", limit=10)[1] == 1490
+        assert list_directory(reader, SandboxPath(run, ""), "/", limit=10)[1] == 1490
         contents.delete_partial_input(tmp_path)
     assert not os.listdir(tmp_path)
 

@@ -1,8 +1,6 @@
 """Over TLS, another agent gets exactly the results that the leader allows it to read."""
 
 import asyncio
-import threading
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -10,14 +8,13 @@ import pytest
 
 from tests.harness.agent.job_tasks import KEY
 from tests.harness.agent.one_agent import AGENT
+from tests.harness.agent.packs import create_reader, download_input
 from tests.harness.certificates import NOW, Known, digest_of, identity_of, issued
 from trimast.agent.auth.guard import AGENT_ROUTES
-from trimast.agent.checkpoints.storage import CheckpointStorage
-from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
-from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.packs.output_routes import OutputRoutes
+from trimast.agent.packs.sealer import Sealer
+from trimast.agent.packs.transfer import TransferRoutes
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
-from trimast.agent.sandbox.fetcher.transfer import StopFlag
-from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.peer_routes import PeerRoute
 from trimast.auth.identification import Identifier
@@ -50,8 +47,9 @@ async def download(
     app = new_application()
     app.on_startup.append(AGENT_ROUTES.check)
     app.middlewares.append(HttpAccess(identifier, AGENT_ROUTES).middleware)
-    outputs = OutputRoutes(sandboxes, threading.Lock())
-    PeerRoute(identifier, authorize, outputs, CheckpointStorage(directory)).mount(app)
+    packs = create_reader(sandboxes)
+    transfers = TransferRoutes(packs, Sealer(packs.store, packs.rotation))
+    PeerRoute(identifier, authorize, OutputRoutes(packs), transfers).mount(app)
     tls = identity_of(directory, known, IdentityKind.AGENT, "source", None).server_context()
     reader = identity_of(directory, known, kind, "reader", None)
     key = digest_of(issued(IdentityKind.AGENT, expected_source)).hex()
@@ -59,10 +57,7 @@ async def download(
     await server.start()
     wanted = JobInput("j", index=5, sources=(InputSource("source", 0, (0,), server.address, key),))
     try:
-        with closing(SandboxTree(directory, None)) as tree:
-            await asyncio.to_thread(
-                InputDownload(wanted, tree, StopFlag(), 100, identity=reader).run
-            )
+        await asyncio.to_thread(download_input, wanted, directory, reader)
     finally:
         await server.stop()
 

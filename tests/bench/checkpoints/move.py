@@ -78,7 +78,7 @@ def time_move(cluster: BuildCluster, name: str) -> float:
     cluster.trimast("job", "move", f"{name}.0")
     cluster.trimast("job", "wait", name)
     # Neither the deletion of the old copy nor the sync of the results may slow down the next round.
-    assert eventually(lambda: not any(machines.glob("*/agent/*/checkpoints/**/record.*")))
+    assert eventually(lambda: not any(machines.glob("*/agent/**/record.v1")))
     [result] = machines.glob(f"**/{name}.0.1/runs/[0-9]*/ckpt/weights")
     result.unlink()
     return float((directory / "resumed").read_text()) - float((directory / "exited").read_text())

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import os
+import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -11,9 +12,11 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.one_agent import AGENT, welcomed_agent
+from tests.harness.agent.packs import create_reader, seal
 from trimast.agent.core.events import DiskExceeded
 from trimast.agent.core.state import AgentState
-from trimast.agent.disk import controller, jobs, trees
+from trimast.agent.disk import collector, controller, jobs, trees
+from trimast.agent.disk.collector import Collector
 from trimast.agent.disk.controller import DiskController
 from trimast.agent.disk.finished import FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED
@@ -21,18 +24,62 @@ from trimast.agent.disk.jobs import READ_GRACE_MS
 from trimast.agent.disk.policy import Limits
 from trimast.agent.disk.usage import Sources
 from trimast.agent.environments.caches import UserCache, UserCaches
+from trimast.agent.packs.sealer import Sealer
+from trimast.agent.packs.store import PackStore
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.sandbox.contents import Size, record_input
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
-from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.agent_link import HeldCopies
+from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.checkpoints import CheckpointId
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.process.clock import monotonic_ms
 
 UNIT = 256 * 1024
 """Sizes are multiples of this, which is much more than the directories of a sandbox take."""
 ROOMY = Size(UNLIMITED, UNLIMITED)
+
+
+class Leader:
+    """The responses about checkpoints and copies. By default, there are none."""
+
+    def __init__(self, need: str | None = None) -> None:
+        self.need = need
+        self.lets_copies_go = False
+
+    async def find_checkpoints(
+        self, agent_id: AgentId, ids: Sequence[CheckpointId]
+    ) -> list[str] | None:
+        return None if self.need is None else len(ids) * [self.need]
+
+    async def give_up_copies(self, agent_id: AgentId, copies: HeldCopies) -> HeldCopies | None:
+        return copies if self.lets_copies_go else None
+
+
+def create_collector(
+    state: AgentState,
+    store: PackStore,
+    boxes: Sandboxes,
+    leader: Leader,
+    finished: FinishedSandboxes | None = None,
+) -> Collector:
+    finished = finished or FinishedSandboxes(
+        boxes, Sealer(store, threading.Lock()), lambda _: asyncio.sleep(0), CollectorRegistry()
+    )
+    created = Collector(
+        state,
+        store,
+        boxes,
+        leader,
+        jobs=finished.jobs,
+        deletions=finished.deletions,
+        count_deleted=finished.count_deleted,
+    )
+    store.published.extend(pack for job in store.list_jobs() for pack, _ in store.list_packs(job))
+    created.is_complete = True
+    return created
 
 
 def create_controller(
@@ -42,6 +89,8 @@ def create_controller(
     *,
     registry: CollectorRegistry | None = None,
     state: AgentState | None = None,
+    store: PackStore | None = None,
+    leader: Leader | None = None,
     cached: Cache | None = None,
     caches: UserCaches | None = None,
     volumes: Volumes | None = None,
@@ -65,12 +114,14 @@ def create_controller(
         free_images=lambda: asyncio.sleep(0),
         list_downloads=cached.list_sizes,
         shrink_downloads=cached.shrink,
-        list_checkpoints=dict,
     )
+    store = store or create_reader(boxes).store
+    finished = FinishedSandboxes(boxes, Sealer(store, threading.Lock()), find_running, registry)
     return DiskController(
         boxes.root,
         sources,
-        FinishedSandboxes(boxes, find_running, registry),
+        finished,
+        create_collector(sources.state, store, boxes, leader or Leader(), finished),
         submit,
         limits=limits,
         task_limits=DiskLimits(has_quota=False, usual_bytes=95 * UNIT),
@@ -108,6 +159,7 @@ class Rig:
         self.running: set[str] | None = set()
         self.unfetched: set[str] = set()
         self.cache = Cache()
+        self.leader = Leader()
         self.agent = welcomed_agent()
         self.stops: list[DiskExceeded] = []
         self.has_evicted_urgently = False
@@ -116,6 +168,7 @@ class Rig:
 
     def restart(self, kept_max: int) -> None:
         self.boxes = Sandboxes(self.root, owner_of=self._find_owner)
+        self.reader = create_reader(self.boxes)
         self.registry = CollectorRegistry()
         self.caches = UserCaches(self.root / "caches", "boot")
         self.caches.open()
@@ -126,6 +179,8 @@ class Rig:
             self._find_running,
             registry=self.registry,
             state=self.agent.state,
+            store=self.reader.store,
+            leader=self.leader,
             cached=self.cache,
             caches=self.caches,
             volumes=self.volumes,
@@ -155,6 +210,9 @@ class Rig:
         write(path, **files)
         key = TaskKey(FrameworkId(path.parents[3].name), TaskId(path.parents[1].name))
         self.boxes.release(AGENT, key, int(path.name), is_stored=is_stored, has_failed=has_failed)
+        record = self.boxes.find_record(path)
+        if record and key.framework_id == JOBS and not record.has_partial_files:
+            seal(self.reader, path)
         return path
 
     def run(self, job: str, owner: str = "ann", units: int = 0, *, is_stored: bool = False) -> Path:
@@ -175,7 +233,7 @@ class Rig:
         if self.running is None:
             return None
         kept = self.running | self.unfetched
-        return [jobs.JobNeed(job in self.running, job in kept, job_index=0) for job, _ in launches]
+        return [jobs.JobNeed(job in self.running, job in kept) for job, _ in launches]
 
     async def _shrink_cache(self, _cache: UserCache, _amount_bytes: int, is_urgent: bool) -> bool:
         self.has_evicted_urgently |= is_urgent
@@ -188,12 +246,13 @@ class Rig:
 
 def measure(root: Path) -> Size:
     """Return the size of a tree in whole units. Other threads may delete files meanwhile."""
-    units = 0
+    units: dict[int, int] = {}
     for directory, _, names in os.walk(root):
         for name in names:
             with suppress(FileNotFoundError):
-                units += Path(directory, name).lstat().st_size // UNIT
-    return Size(UNIT * units)
+                info = Path(directory, name).lstat()
+                units[info.st_ino] = info.st_size // UNIT
+    return Size(UNIT * sum(units.values()))
 
 
 def write(sandbox: Path, **files: int) -> None:
@@ -203,8 +262,16 @@ def write(sandbox: Path, **files: int) -> None:
         path.write_bytes(b"x" * (units * UNIT))
 
 
-def kept(*sandboxes: Path) -> str:
-    return "".join("x" if path.exists() else "-" for path in sandboxes)
+def kept(*paths: Path) -> str:
+    """Return a mark for each file or sandbox that exists, or whose attempt is in a pack."""
+    return "".join("x" if path.exists() or _is_packed(path) else "-" for path in paths)
+
+
+def _is_packed(path: Path) -> bool:
+    if path.parent.name != "runs" or path.parents[3].name != JOBS:
+        return False
+    instance = InstanceId.parse(TaskId(path.parents[1].name))
+    return bool(PackStore(path.parents[6] / "packs").find(instance.job, [instance.number]))
 
 
 @pytest.fixture
@@ -215,7 +282,7 @@ def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
     monkeypatch.setattr(jobs, "RESPONSE_WAIT_S", 3_600)
     # The clock stands still within a round, so that no statement of the leader expires there.
     # Walks then take no time either, so each round walks all trees again.
-    for module in (controller, jobs, trees):
+    for module in (collector, controller, jobs, trees):
         monkeypatch.setattr(module, "monotonic_ms", lambda: rig.now_ms + rig.ahead_ms)
     yield rig
     rig.controller.close()

@@ -2,15 +2,14 @@
 
 import asyncio
 import os
-import threading
 from pathlib import Path
 
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from tests.harness.agent.packs import create_reader
 from tests.harness.callers import authenticate_as
-from trimast.agent.sandbox.checksums import Verify, assume_intact
-from trimast.agent.sandbox.output_routes import OutputRoutes
+from trimast.agent.packs.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal
 
@@ -28,14 +27,13 @@ def make_deep(root: Path, depth: int) -> None:
 def get_file(
     boxes: Sandboxes,
     path: str,
-    verify: Verify = assume_intact,
     *,
     caller: Principal = ANYBODY,
 ) -> tuple[int, bytes]:
     async def ask() -> tuple[int, bytes]:
         app = web.Application()
         authenticate_as(app, caller)
-        OutputRoutes(boxes, threading.Lock(), verify=verify).mount(app)
+        OutputRoutes(create_reader(boxes)).mount(app)
         async with TestClient(TestServer(app)) as client, client.get(path) as response:
             return response.status, await response.read()
 

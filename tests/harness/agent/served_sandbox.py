@@ -10,11 +10,12 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.agent.packs import create_reader
 from tests.harness.callers import authenticate_as
-from trimast.agent.sandbox.file_routes import FilesApi
-from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.packs.file_routes import FilesApi
+from trimast.agent.packs.files import PathLookup
+from trimast.agent.packs.output_routes import OutputRoutes
 from trimast.agent.sandbox.log_rotation import record_dropped
-from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY
 from trimast.net.client.http_peer import HttpPeer
@@ -32,9 +33,9 @@ class ServedSandbox:
         self.held = list[Path]()
         self.app = web.Application()
         authenticate_as(self.app, ANYBODY)
-        rotation = threading.Lock()
-        FilesApi(PathLookup(self._sandboxes, directory), rotation).mount(self.app)
-        OutputRoutes(self._sandboxes, rotation, hold=self.held.append).mount(self.app)
+        reader = create_reader(self._sandboxes)
+        FilesApi(PathLookup(reader, directory)).mount(self.app)
+        OutputRoutes(reader, hold=self.held.append).mount(self.app)
 
     def launch_again(self) -> None:
         self.path = self._sandboxes.create(AGENT, KEY, 9)

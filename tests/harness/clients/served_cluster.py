@@ -10,16 +10,18 @@ from aiohttp import web
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from tests.harness.agent.packs import create_reader
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS, WALL_OFFSET_MS
 from tests.harness.master.cipher import CIPHER
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.agent.disk.finished import FinishedSandboxes
 from trimast.agent.disk.jobs import JobNeed
-from trimast.agent.disk.policy import Delete, FileGroup, Kind, Reason
+from trimast.agent.disk.policy import Delete, Reason
+from trimast.agent.packs.output_routes import OutputRoutes
+from trimast.agent.packs.sealer import Sealer
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.output_routes import OutputRoutes
-from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.sandboxes import Sandboxes, Stage
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
 from trimast.master.api.access.handover_routes import HandoverRoutes
@@ -138,9 +140,12 @@ class ServedCluster:
 
         async def collect() -> None:
             key = TaskKey(JOBS, TaskId(sandbox.parent.parent.name))
+            record = boxes.find_record(sandbox)
+            assert record is not None
+            record.stage = Stage.LOG  # Nothing is sealed here.
             boxes.release(agent_id, key, int(sandbox.name))
             await asyncio.gather(*await collector.take_released(lambda _path: Size()))
-            row = FileGroup(boxes.find_record(sandbox), "", Kind.RESULT, Size())
+            row = next(row for row in collector.list_groups(0) if row.key.record is record)  # type: ignore[attr-defined]
             await asyncio.gather(*await collector.delete([Delete(row, Reason.DISK, Size())]))
 
         self._call(collect())
@@ -174,12 +179,12 @@ class ServedCluster:
 
         boxes = Sandboxes(directory / agent_id)
         self.sandboxes[agent_id] = boxes
-        collector = FinishedSandboxes(boxes, self._find_running, CollectorRegistry())
+        reader = create_reader(boxes)
+        sealer = Sealer(reader.store, reader.rotation)
+        collector = FinishedSandboxes(boxes, sealer, self._find_running, CollectorRegistry())
         self._collectors[agent_id] = collector
         app = web.Application(middlewares=[identify])
-        OutputRoutes(boxes, threading.Lock(), explain_deletion=collector.deletions.explain).mount(
-            app
-        )
+        OutputRoutes(reader, explain_deletion=collector.deletions.explain).mount(app)
         host, _, port = self._serve(app).partition(":")
         return replace(an_agent(), hostname=host, http_port=int(port))
 

@@ -298,7 +298,7 @@ def read_agent_counter(cluster: JoinedCluster, user: str, machine: Path, series:
     """Return a counter of an agent, given its name and labels, or 0 if it does not exist yet."""
     status, metrics = response_to(cluster, user, f"agent {cluster.address(machine)}:5051 /metrics")
     assert status == 200, metrics
-    return sum(map(int, re.findall(rf"{re.escape(series)} (\d+)", metrics)))
+    return round(sum(map(float, re.findall(rf"{re.escape(series)} (\d\S*)", metrics))))
 
 
 CERTIFICATE_EXPIRY = "trimast_certificate_expiry_timestamp_seconds"

@@ -160,7 +160,7 @@ class SharedAgent:
         assert eventually(lambda: self.request(user, f"/v1/jobs/{name}")["job"]["ended_at_ms"])
         for failure in self.request(user, f"/v1/jobs/{name}")["failures"]:
             return f"failed: {failure['message']} {failure['last_error_line']}"
-        return (self.sandbox_of(name) / "stdout").read_text().strip()
+        return str(self.request(user, f"/v1/jobs/{name}/instances/0/file")["text"]).strip()
 
     def run(self, user: str, name: str, command: object, **fields: object) -> str:
         self.submit(user, name, command, **fields)

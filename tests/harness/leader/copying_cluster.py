@@ -64,5 +64,5 @@ class CopyingCluster(StoreCluster):
         return {"+".join(sorted(ids)) for ids in self.registry.jobs.attempts.unstored[name]}
 
     def cause(self, name="job"):
-        scarcity = self.leader.state.result_copies.find_under_replication(JobName(name))
+        scarcity = self.leader.state.transfers.find_under_replication(JobName(name))
         return scarcity and scarcity.cause

@@ -6,9 +6,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tests.harness.leader.stored_jobs import StoreCluster
-from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
 from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.events import BrakeReleased
+from trimast.master.leader.results.checkpoints import find_need, find_readable_checkpoints
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.job_commands.reports import StopInstances
 from trimast.master.registry.jobs.records import JobState, StopReason
@@ -108,9 +108,7 @@ class Training(StoreCluster):
     def may_read(self, reader: AgentId, number: int = 0) -> bool:
         read = InputRead(reader, b"", JOB, self.job().index, number)
         return (
-            find_readable_checkpoints(
-                self.leader.state.registry, self.leader.state.evacuation, read
-            )
+            find_readable_checkpoints(self.leader.state.registry, self.leader.state.transfers, read)
             is not None
         )
 
@@ -154,7 +152,7 @@ class Training(StoreCluster):
         kept = [known for known, places in self.places.items() if agent_id in places]
         return {
             known: find_need(
-                self.leader.state.registry, self.leader.state.evacuation, agent_id, known
+                self.leader.state.registry, self.leader.state.transfers, agent_id, known
             )
             for known in kept
         }

@@ -37,6 +37,7 @@ from trimast.master.registry.access.logins import (
 from trimast.master.registry.access.sign_on import GrantGroup, LinkUser, SetProvider, SignOn
 from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
 from trimast.master.registry.checkpoints.rounds import MemberCopy, RecordCopyRound
+from trimast.master.registry.checkpoints.yielding import GiveUpCopies
 from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
@@ -406,6 +407,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
     AdoptPolicy(PolicyRecord((("jobs_max", 7), ("preempt", True)), (("jobs_max", "why"),)), b"key"),
     SetPolicy("credentials", Passwords(b"salt", (("ann", b"hash"),), ("ann",))),
+    GiveUpCopies(AGENT, JOB, 7, (AgentId("a2"),), ((0, 1),), (CheckpointId(JOB, 7, 0, 1, 9),)),
     RecordCopies(AGENT, AgentId("a2"), JOB, 7, ((0, 1),), empty=((1, 0),), expired=((2, 0),)),
     EndWithoutCopies(JOB, 7, 3),
     ForgetUnknownJobs(),

@@ -168,7 +168,7 @@ BATCH_SIZES: Final = {
     "leader.allocator.allocator.RECONSIDERED_MAX": BatchSize(small=20, verified=250),
     "leader.allocator.pacer.BURST": BatchSize(small=20, verified=500),
     "leader.allocator.pacer.OFFERS_PER_SECOND": BatchSize(small=10, verified=250),
-    "leader.holders.checkpoints.STEPS_MAX": BatchSize(small=10, verified=200),
+    "leader.holders.controller.STEPS_MAX": BatchSize(small=10, verified=200),
     "leader.frameworks.accept_steps.STEPS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": BatchSize(small=20, verified=1_000),

@@ -5,19 +5,18 @@ import logging
 import os
 import subprocess
 import threading
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from tests.harness.agent.packs import download_input
 from tests.harness.clients.job_output import JOB, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.conditions import eventually
 from tests.harness.programs.store_servers import rclone_mount
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.transfer import Transfer
-from trimast.agent.sandbox.fetcher.job_inputs import InputDownload, download_object
-from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.job_inputs import download_object
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
 from trimast.jobs import ResultsMissing
@@ -54,8 +53,7 @@ def hide_until_a_reader_waits(monkeypatch: pytest.MonkeyPatch, path: Path) -> No
 
 
 def download(wanted: JobInput, sandbox: Path) -> bool:
-    with closing(SandboxTree(sandbox, None)) as tree:
-        InputDownload(wanted, tree, StopFlag(), 100).run()
+    download_input(wanted, sandbox)
     return True
 
 

@@ -1,21 +1,18 @@
 """A job takes the results of another from the agents, completely or not at all."""
 
 import os
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from tests.harness.agent.job_tasks import over_the_link
+from tests.harness.agent.packs import download_input
 from tests.harness.clients.job_output import A1, A2, NAME
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
-from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
-from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
-from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.job_commands.submission import ControlJob, JobAction
@@ -36,10 +33,9 @@ def sandbox(served: ServedCluster) -> Path:
     return sandbox
 
 
-def download(served: ServedCluster, target: Path, copied: dict[int, int]) -> None:
+def download(served: ServedCluster, target: Path) -> None:
     [order] = over_the_link(served.core.started[-1:])
-    with closing(SandboxTree(target, None)) as tree:
-        InputDownload(order.inputs[0], tree, StopFlag(), 100, copied).run()
+    download_input(order.inputs[0], target)
 
 
 def test_a_download_continues_when_an_agent_returns(
@@ -47,12 +43,11 @@ def test_a_download_continues_when_an_agent_returns(
 ) -> None:
     (sandbox / "a").chmod(0o700)
     (sandbox / "link").symlink_to("a")
-    copied: dict[int, int] = {}
     served.down = {A2}
     with pytest.raises(Unavailable, match=r"instance 1: agent a2 .* retry --lost job"):
-        download(served, tmp_path, copied)
-    served.down = {A1}
-    download(served, tmp_path, copied)
+        download(served, tmp_path)
+    served.down = set()
+    download(served, tmp_path)
     assert (tmp_path / "inputs/job/0/link").read_text() == "zero"
     assert os.access(tmp_path / "inputs/job/0/a", os.X_OK)
     assert (tmp_path / "inputs/job/1/a").read_text() == "one"
@@ -63,7 +58,7 @@ def test_a_deleted_sandbox_is_an_error(
 ) -> None:
     served.collect_garbage(A1, sandbox)
     with pytest.raises(FetchFailed, match=r"instance 0: .* no longer has .* --lost job") as raised:
-        download(served, tmp_path, {})
+        download(served, tmp_path)
     assert raised.type is FetchFailed
 
 

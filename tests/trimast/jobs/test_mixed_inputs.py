@@ -11,7 +11,7 @@ from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.stored_jobs import StoreCluster
 from trimast.cli.job.progress import JobWatch
-from trimast.jobs import Job
+from trimast.jobs import Job, JobFailed
 from trimast.master.registry.job_commands.submission import ControlJob, JobAction
 from trimast.master.views.jobs.rows import job_row
 from trimast.model.ids import AgentId, JobName
@@ -47,7 +47,7 @@ def recompute_input(cluster: StoreCluster, attempt: int = 0) -> None:
     cluster.end_stored(f"prep.0.{attempt + 1}")
 
 
-def test_all_views_of_a_job_name_its_mixed_input(
+def test_a_job_with_mixed_input_fails_and_all_views_say_why(
     served: ServedCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     served.core.submit(name="prep")
@@ -64,12 +64,13 @@ def test_all_views_of_a_job_name_its_mixed_input(
     assert json.loads(run("show", "job", "--json").stdout)["job"]["mixed_inputs"] == ["prep"]
     assert MIXED in run("logs", "job").stderr
     assert MIXED in run("fetch", "job", tmp_path / "to").stderr
-    with pytest.warns(UserWarning, match=MIXED):
+    assert run("fetch", "job", tmp_path / "to").exit_code == 1
+    with pytest.raises(JobFailed, match=MIXED):
         JOB.wait()
     with pytest.warns(UserWarning, match=MIXED):
         JOB.outputs()
     no_masters: Any = None
-    assert JobWatch(no_masters, served.client, "job").wait() == 0
+    assert JobWatch(no_masters, served.client, "job").wait() == 1
     assert MIXED in capsys.readouterr().err
 
 

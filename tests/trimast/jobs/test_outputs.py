@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from tests.harness.clients.job_output import A1, A2, JOB, NAME, run
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.simulation.seeds import with_long
-from trimast.agent.sandbox import digests
 from trimast.agent.sandbox.output_files import read_results
 from trimast.auth.principal import Principal
 from trimast.jobs import (
@@ -138,7 +137,7 @@ def test_a_deletion_during_a_fetch_is_explained(
     served.core.submit()
     agent_id = served.agent_of("job.0.0")
     served.finish("job.0.0", a="result")
-    monkeypatch.setattr(digests, "read_results", read_and_delete)
+    monkeypatch.setattr("trimast.agent.packs.reader.read_results", read_and_delete)
     with pytest.raises(ResultsMissing, match="its disk was nearly full"):
         JOB.fetch(tmp_path / "copy")
 

@@ -1,19 +1,17 @@
 """Readers and dependent jobs get exactly the deciding attempts from a result store."""
 
 import shutil
-from contextlib import closing, nullcontext
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner, Result
 
+from tests.harness.agent.packs import download_input
 from tests.harness.clients.job_output import A1, A2, EVE, JOB, NAME, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
-from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
-from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.cli.task.commands import task
 from trimast.jobs import ResultsMissing
 from trimast.jobs.locations import locate
@@ -106,13 +104,11 @@ def test_a_dependent_job_gets_the_deciding_attempts_or_does_not_start(
 ) -> None:
     name = served.core.submit(name="sum", input_from=["job"])
     [wanted] = served.core.started[-1].inputs
-    tree = SandboxTree(tmp_path, None)
-    InputDownload(wanted, tree, StopFlag(), 100).run()
+    download_input(wanted, tmp_path)
     assert (tmp_path / "inputs/job/1/a").read_text() == "job.1.1"
     (stored / "0/0/a").unlink()
     with pytest.raises(FetchFailed, match=r"instance 0: .* a is missing; .* retry --lost job"):
-        InputDownload(wanted, tree, StopFlag(), 100).run()
-    tree.close()
+        download_input(wanted, tmp_path)
     JOB.retry(lost=True)
     jobs = served.core.registry.jobs
     assert "not all" in locate_input(jobs, jobs.records[name], NAME).error
@@ -127,15 +123,13 @@ def test_an_input_waits_for_a_store_that_is_not_mounted(
 ) -> None:
     served.core.submit(name="sum", input_from=["job"])
     [wanted] = served.core.started[-1].inputs
-    with closing(SandboxTree(tmp_path, None)) as tree:
-        download = InputDownload(wanted, tree, StopFlag(), 100)
-        for directory in (stored, *stored.parents[:2]):
-            away = directory.rename(tmp_path / "away")
-            with pytest.raises(Unavailable, match="mount it"):
-                download.run()
-            away.rename(directory)
-        download.run()
-    assert sorted(download.copied) == [0, 1]
+    for directory in (stored, *stored.parents[:2]):
+        away = directory.rename(tmp_path / "away")
+        with pytest.raises(Unavailable, match="mount it"):
+            download_input(wanted, tmp_path)
+        away.rename(directory)
+    download_input(wanted, tmp_path)
+    assert sorted(path.name for path in tmp_path.glob("inputs/job/*")) == ["0", "1"]
 
 
 def test_an_input_is_not_lost_if_its_store_returns_just_after_the_read(
@@ -150,8 +144,8 @@ def test_an_input_is_not_lost_if_its_store_returns_just_after_the_read(
         return error
 
     monkeypatch.setattr("trimast.agent.sandbox.fetcher.job_inputs.allow_for_cache", mount_store)
-    with closing(SandboxTree(tmp_path, None)) as tree, pytest.raises(Unavailable):
-        InputDownload(wanted, tree, StopFlag(), 100, copied={0: 0}).run()
+    with pytest.raises(Unavailable):
+        download_input(wanted, tmp_path)
 
 
 def test_the_default_store_applies_unless_a_job_opts_out() -> None:

@@ -1,8 +1,10 @@
 """`trimast agents` and `trimast agent ...`: list, drain, activate and remove agents."""
 
 import sys
+import time
 from collections.abc import Iterator
 from datetime import datetime
+from typing import Final
 
 import click
 
@@ -156,6 +158,10 @@ def drain(agent: str, deadline: str | None, at: str | None, waits: bool, target:
             _await_drain(api, agent_id)
 
 
+DRAIN_POLL_S: Final = 0.5
+"""Each copy changes the response, which costs the leader a look at all unfetched jobs."""
+
+
 def _await_drain(api: ApiClient, agent_id: str) -> None:
     """Print what remains whenever it changes, and return when nothing does."""
     updates: Iterator[AgentDetails] = api.watch(_path(agent_id))
@@ -170,6 +176,7 @@ def _await_drain(api: ApiClient, agent_id: str) -> None:
         if remainder != printed:
             click.echo(printable(remainder), err=True)
             printed = remainder
+        time.sleep(DRAIN_POLL_S)
 
 
 def _parse_at_ms(text: str) -> int:

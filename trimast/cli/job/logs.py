@@ -49,7 +49,7 @@ partial_option = click.option(
     "--partial",
     "is_partial",
     is_flag=True,
-    help="Accept incomplete output, and list what is missing.",
+    help="Accept failed instances and incomplete output, and list what is missing.",
 )
 _overwrite_option = click.option(
     "--overwrite",
@@ -147,7 +147,8 @@ def logs(
 
     For an instance that is done or has failed, this is the output of the attempt that decided it.
     For any other, it is what the latest attempt has written so far. If output is lost or cannot be
-    reached, nothing is printed, and the command fails.
+    reached, nothing is printed, and the command fails. If an instance has failed, the command
+    prints all, and exits with 1.
 
     NAME can be `last`, and NAME.3 selects one instance. A cron job stands for its last finished
     run. The error output goes to stderr.
@@ -160,6 +161,7 @@ def logs(
         raise InvalidUsage("--previous cannot be combined with --follow, --out or --results")
     if tail is not None and out is not None:
         raise InvalidUsage("--tail and --out are mutually exclusive")
+    has_failed = False
     with _open_source(target, store) as source:
         for text in names:
             if previous:
@@ -193,6 +195,17 @@ def logs(
                         is_stderr=is_stderr,
                         is_partial=is_partial,
                     )
+            has_failed |= not previous and _has_failed(found)
+    if has_failed and not is_partial:
+        raise click.exceptions.Exit(1)
+
+
+def _has_failed(found: JobLocations) -> bool:
+    """Return whether these files are not those of successes. A note has said so."""
+    if found.job["is_service"]:
+        return False
+    is_mixed = found.job["state"] == "failed" and bool(found.job.get("mixed_inputs"))
+    return is_mixed or bool(found.numbers_in("failed"))
 
 
 def _print_outputs(
@@ -301,7 +314,7 @@ def _note_earlier_attempts(client: JobApi, found: JobLocations) -> None:
         for row in rows
         if row["attempt"] < location.attempt and row["reason"] != "never_started"
     ]
-    if earlier:
+    if earlier and not client.definition(found.job["name"]).get("checkpoint"):
         last = max(earlier, key=lambda row: row["attempt"])
         print_message(
             f"this is the output of attempt {location.attempt}; for the one before it"
@@ -530,7 +543,7 @@ class _Follower:
             if file.path == next(iter(self._targets)):
                 print_message(f"{name}.{file.number} was restarted")
             tail.agent_id = location.agent_id
-            tail.output = Tail(reader, file.path)
+            tail.output = Tail(reader, file.path, skips_carried=tail.repeated is None)
         tail.output.reader = reader  # The attempt may have been stored since the last update.
         self._copy(tail, file.end)
         if file.is_stored and not tail.error:
@@ -604,7 +617,8 @@ def fetch(
 
     DIR is the name of the job by default, and NAME.3 selects one instance. With --partial, and for
     a service, unfinished instances contribute what their latest attempt has written so far.
-    DIR/instances.csv has the parameters or the item of each instance.
+    DIR/instances.csv has the parameters or the item of each instance. If an instance has failed,
+    the command copies all, and exits with 1.
 
     Fetching the same job again updates the copies. Nothing is copied if that would replace other
     files, or mix with them, such as those of another job.
@@ -620,6 +634,8 @@ def fetch(
                 raise InvalidUsage("--in-place cannot be combined with --partial or --results")
             top = out or _find_top(source.client, found.job["name"])
             fetch_in_place(source.client, found, top, pattern=pattern, overwrites=overwrites)
+            if _has_failed(found):
+                raise click.exceptions.Exit(1)
             return
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
@@ -646,6 +662,8 @@ def fetch(
     if pattern == "*" and has_only_streams and not has_hidden:
         note = "the only results are stdout and stderr; files outside the sandbox are not copied"
         click.echo(f"note: {note}", err=True)
+    if _has_failed(found) and not is_partial:
+        raise click.exceptions.Exit(1)
 
 
 def fetch_in_place(

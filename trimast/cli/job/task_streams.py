@@ -184,8 +184,8 @@ class TaskStreams:
         if not self._shows_output:
             return False
         outputs = self._outputs or {
-            1: Tail(self._reader, "stdout", holds=True),
-            2: Tail(self._reader, "stderr", holds=True),
+            1: Tail(self._reader, "stdout", holds=True, skips_carried=self._repeated is None),
+            2: Tail(self._reader, "stderr", holds=True, skips_carried=True),
         }
         has_copied = False
         for file, output in outputs.items():

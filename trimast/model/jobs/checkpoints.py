@@ -71,6 +71,7 @@ class CheckpointPlan(Value):
         is_taken_after_success: True in a gang, whose successful instances may have to restart.
         changes: In a gang, the members' changes to merge into `resume`, by instance number. Each
             has the digest and the size of only that part of its archive.
+        carries_results: Whether its checkpoints also have the results outside the directory.
     """
 
     directory: str
@@ -78,6 +79,7 @@ class CheckpointPlan(Value):
     resume: CheckpointSource | None = None
     is_taken_after_success: bool = False
     changes: tuple[CheckpointSource, ...] = ()
+    carries_results: bool = False
 
 
 class TakenCheckpoint(Value):

@@ -1,7 +1,6 @@
 """The rules for paths in a sandbox, which clients check before agents enforce them."""
 
 import posixpath
-from enum import Enum, auto
 from typing import Final
 
 from trimast.model.jobs.choices import ROTATED
@@ -17,14 +16,6 @@ CWD_VARIABLE: Final = "TRIMAST_CWD"
 """Tells the agent the `cwd` of a job."""
 KNOWN_HIDDEN_RESULTS: Final = frozenset({".RData", ".coverage", ".hydra"})
 """The hidden names under which programs write results instead of settings."""
-
-
-class HiddenResults(Enum):
-    """Which hidden entries at the top of a sandbox are results without being named."""
-
-    NONE = auto()
-    KNOWN = auto()
-    ALL = auto()
 
 
 def list_result_paths(cwd: str) -> list[str]:

@@ -5,7 +5,8 @@ from msgspec.structs import replace
 
 from tests.harness.leader.copying_cluster import CopyingCluster
 from tests.harness.leader.stored_jobs import mark_fetched
-from trimast.master.leader.holders.policy import ABSENCE_TIMEOUTS
+from trimast.master.leader.holders.targets import ABSENCE_TIMEOUTS
+from trimast.master.registry.checkpoints.yielding import GiveUpCopies
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.records import Drain
 from trimast.master.registry.results.eviction import EvictJobs
@@ -102,7 +103,7 @@ def test_a_job_ends_with_one_copy_if_copies_fail_and_says_why(cluster):
     cluster.copy(error="the disk is full")
     assert (cluster.state(), cluster.holders()) == ("done", {"a1"})
     assert (
-        cluster.leader.state.result_copies.find_under_replication("job").error
+        cluster.leader.state.transfers.find_under_replication("job").error
         == "on a2: the disk is full"
     )
     cluster.copy(120_000)
@@ -205,15 +206,41 @@ def test_a_drain_waits_only_for_results_that_no_staying_agent_has(copied):
     assert count_awaited(copied, "a2") == 0
 
 
-@pytest.mark.parametrize("fields", [{"results": "s3://bucket"}, {"cron": "* * * * *"}])
-def test_stored_results_and_logs_get_no_copy(cluster, fields):
+def test_stored_results_get_no_copy(cluster):
     cluster.join("a2")
-    cluster.submit(**fields)
-    cluster.wait(61_000)
-    assert cluster.all_running
-    (cluster.end_stored if "results" in fields else cluster.end)(*cluster.all_running)
+    cluster.submit(results="s3://bucket")
+    cluster.end_stored(*cluster.all_running)
     assert cluster.registry.jobs.finished
     assert not cluster.copy()
+
+
+def test_the_run_of_a_cron_job_gets_a_copy(cluster):
+    cluster.join("a2")
+    cluster.submit(cron="* * * * *")
+    cluster.wait(61_000)
+    cluster.end(*cluster.all_running)
+    assert len(cluster.copy()) == 1
+    assert cluster.registry.jobs.finished
+
+
+def test_only_the_last_failed_attempt_gets_a_copy(cluster):
+    cluster.join("a2")
+    cluster.submit(retries=1, constraints=ON_A1)
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    assert not cluster.copy()
+    cluster.end("job.0.1", state=TaskState.FAILED)
+    assert cluster.state() == "running"
+    assert [result.attempt for order in cluster.copy() for result in order.results] == [1]
+    assert cluster.state() == "failed"
+
+
+def test_a_holder_may_give_up_its_copy_unless_it_is_the_last(cluster):
+    cluster.join("a2")
+    cluster.compute(constraints=ON_A1)
+    cluster.copy()
+    for agent_id, other in (("a2", "a1"), ("a1", "a2")):
+        cluster.decide(GiveUpCopies(agent_id, "job", cluster.job().index, (other,), ((0, 0),)))
+        assert cluster.holders() == {"a1"}
 
 
 def test_an_agent_has_no_say_on_results_that_it_was_not_asked_to_copy(cluster):

@@ -8,7 +8,7 @@ from tests.harness.leader.led_cluster import AGENT, FRAMEWORK_INFO
 from trimast.agent.config import AgentConfig
 from trimast.agent.server.startup import shares_account
 from trimast.master.leader.events import CommandRequested
-from trimast.master.leader.holders.policy import may_hold
+from trimast.master.leader.holders.targets import may_hold
 from trimast.master.registry.job_commands.submission import SubmitJob
 from trimast.master.views.jobs.explanations import explanation
 from trimast.model.access import Grant, Level

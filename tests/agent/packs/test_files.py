@@ -3,12 +3,17 @@ from pathlib import Path
 import pytest
 
 from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.agent.packs import create_reader
 from trimast.agent.core.container_ids import container_id
-from trimast.agent.sandbox.files import PathLookup, SandboxPath
+from trimast.agent.packs.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, acting_for
 
 RUNS = "slaves/agent-1/frameworks/f/executors/t/runs"
+
+
+def locate(found):
+    return found.run.sandbox.path, found.below
 
 
 @pytest.fixture
@@ -16,7 +21,7 @@ def places(tmp_path: Path) -> PathLookup:
     boxes = Sandboxes(tmp_path / "slaves")
     boxes.create(AGENT, KEY, 7)
     (tmp_path / RUNS / "8").mkdir()
-    return PathLookup(boxes, tmp_path)
+    return PathLookup(create_reader(boxes), tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -36,7 +41,7 @@ def test_a_sandbox_has_several_paths(
     places: PathLookup, tmp_path: Path, path: str, below: str
 ) -> None:
     found = places.find(path.replace("WORK", str(tmp_path)))
-    assert found == SandboxPath(tmp_path / RUNS / "7", below)
+    assert locate(found) == (tmp_path / RUNS / "7", below)
 
 
 @pytest.mark.parametrize(
@@ -71,8 +76,8 @@ def test_all_other_paths_are_unknown(places: PathLookup, tmp_path: Path, path: s
 def test_all_sandboxes_are_listed_by_their_paths(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path / "slaves")
     runs = [str(boxes.create(AGENT, KEY, fence)) for fence in (9, 7)]
-    places = PathLookup(boxes, tmp_path)
+    places = PathLookup(create_reader(boxes), tmp_path)
     latest = "/frameworks/f/executors/t/runs/latest"
     with acting_for(ANYBODY):
         assert places.places() == {runs[0]: runs[0], runs[1]: runs[1], latest: runs[0]}
-    assert places.find(latest) == SandboxPath(Path(runs[0]), "")
+    assert locate(places.find(latest)) == (Path(runs[0]), "")

@@ -9,13 +9,12 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.sandbox_files import get_file
-from trimast.agent.sandbox.checksums import Integrity
+from trimast.agent.packs.reader import Run
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_files import WholeOutput
-from trimast.agent.sandbox.output_routes import newest_runs
-from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.sandboxes import Sandboxes, Stage
 from trimast.auth.access_log import AccessLog
-from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.auth.principal import Principal, unrestricted
 from trimast.model.access import Grant, Handover, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -87,6 +86,13 @@ def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -
     assert get_file(boxes, "/jobs/job/files?since=-1")[0] == 400
 
 
+def list_fences(boxes: Sandboxes, user: str) -> list[int] | None:
+    """Return the launches that a user gets, or None if the request is refused."""
+    caller = Principal(IdentityKind.USER, user, Grant(Level.DEVELOPER))
+    status, body = get_file(boxes, "/jobs/job/files?pattern=none", caller=caller)
+    return None if status == 403 else [json.loads(line)["fence"] for line in body.splitlines()]
+
+
 def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
     owners = {0: "ann", 1: "bob", 10: "bob"}
     boxes = Sandboxes(tmp_path, owner_of=lambda _, fence: owners[fence])
@@ -94,27 +100,27 @@ def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
         (sandbox(boxes, number, attempt) / "stdout").write_text("x")
     found = {}
     for name in ("ann", "bob", "eve"):
-        with acting_for(Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))):
-            runs, reason = newest_runs(boxes, JobName("job"), 0)
-        found[name] = [run.fence for run in runs.values()]
-        assert reason, "those of others are left out"
-    assert found == {"ann": [0], "bob": [1, 10], "eve": []}
+        found[name] = list_fences(boxes, name)
+    assert found == {"ann": [0], "bob": [1, 10], "eve": None}
 
 
-def test_an_open_download_gets_no_further_instance_after_a_handover(tmp_path: Path) -> None:
+def test_an_open_download_gets_no_further_instance_after_a_handover(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     handovers: dict[str, Handover] = {}
     boxes = Sandboxes(tmp_path, owner_of=lambda *_: "ann", find_handover=handovers.get)
     for number in (1, 2):
         (sandbox(boxes, number, 0) / "stdout").write_text(f"output {number}\n")
 
-    def hand_over(_sandbox: Path) -> Integrity:
+    def hand_over(*_arguments, **_options):
         """Change the owner after the request has been admitted, and before its first byte."""
         handovers["job"] = Handover(JobName("job"), job_index=0, index=100, owner="bob")
-        return Integrity.INTACT
+        return True
 
     ann = Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))
     assert b"output 2" in get_file(boxes, "/jobs/job/files?pattern=stdout", caller=ann)[1]
-    status, body = get_file(boxes, "/jobs/job/files?pattern=stdout", hand_over, caller=ann)
+    monkeypatch.setattr(Run, "can_serve", hand_over)
+    status, body = get_file(boxes, "/jobs/job/files?pattern=stdout", caller=ann)
     assert status == 200
     end_marks = [json.loads(line) for line in body.splitlines()]
     assert [(mark["number"], bool(mark["error"])) for mark in end_marks] == [(1, True), (2, True)]
@@ -127,9 +133,7 @@ def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks
     boxes = Sandboxes(tmp_path, owner_of=lambda _, fence: owners[fence])
     for fence in owners:
         sandbox(boxes, 0, 0, fence=fence)
-    with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))):
-        runs, _ = newest_runs(boxes, JobName("job"), 0)
-    assert [run.fence for run in runs.values()] == [1]
+    assert list_fences(boxes, "ann") == [1]
 
 
 def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Path) -> None:
@@ -190,22 +194,22 @@ def test_lost_parts_are_counted(tmp_path: Path, box: int, logs: LogRotation) -> 
 
 
 @pytest.mark.parametrize(
-    ("integrity", "option", "is_served"),
+    ("stage", "option", "is_served"),
     [
-        (Integrity.INTACT, "", True),
-        (Integrity.UNRECORDED, "", False),
-        (Integrity.UNRECORDED, "&partial=1", True),
-        (Integrity.DAMAGED, "&partial=1", False),
+        (Stage.OPEN, "", True),
+        (Stage.INTERRUPTED, "", False),
+        (Stage.INTERRUPTED, "&partial=1", True),
     ],
 )
 def test_doubtful_output_is_not_served_as_a_result(
-    tmp_path: Path, integrity: Integrity, option: str, is_served: bool
+    tmp_path: Path, stage: Stage, option: str, is_served: bool
 ) -> None:
     boxes = Sandboxes(tmp_path)
     (sandbox(boxes, 0, 0, fence=7) / "stdout").write_text("perhaps only a part")
+    boxes.list_all()[0].stage = stage
     query = f"files?pattern=stdout{option}"
-    _, body = get_file(boxes, f"/jobs/job/{query}", lambda _: integrity)
+    _, body = get_file(boxes, f"/jobs/job/{query}")
     assert bool(body) is is_served
-    status, body = get_file(boxes, f"/sandbox/{JOBS}/job.0.0/{query}", lambda _: integrity)
+    status, body = get_file(boxes, f"/sandbox/{JOBS}/job.0.0/{query}")
     assert (b"perhaps" in body) is is_served
     assert (status == 410) is not is_served

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from trimast.master.leader.checkpoints.memory import EvacuationMemory
+from trimast.master.leader.results.transfers import Transfers
 from trimast.master.registry.checkpoints.copies import depends_on, find_checkpoint, has_expired
 from trimast.master.registry.checkpoints.rounds import find_current_attempt
 from trimast.master.registry.jobs.checkpoint_table import Checkpoint, Group, Holders
@@ -92,7 +92,7 @@ def locate(
 
 def find_need(
     registry: RegistryState,
-    evacuation: EvacuationMemory,
+    transfers: Transfers,
     agent_id: AgentId,
     checkpoint_id: CheckpointId,
 ) -> CheckpointNeed:
@@ -117,7 +117,7 @@ def find_need(
     if _is_being_fetched(registry, agent_id, checkpoint_id, checkpoint):
         return CheckpointNeed.LEAVING
     group = Group(checkpoint_id.job, checkpoint.holders)
-    if evacuation.has_target(group) and depends_on(registry, group, agent_id):
+    if transfers.has_target(group) and depends_on(registry, group, agent_id):
         return CheckpointNeed.LEAVING
     return CheckpointNeed.NEEDED
 
@@ -132,12 +132,12 @@ def count_round_members(registry: RegistryState, agent_id: AgentId, plan_id: Che
     return job.info.count - job.number_failed if job.info.policy.is_gang else 1
 
 
-def is_in_transit(evacuation: EvacuationMemory, plan_id: CheckpointId) -> bool:
+def is_in_transit(transfers: Transfers, plan_id: CheckpointId) -> bool:
     """Return whether an agent is fetching a checkpoint of this instance.
 
     New copies wait for that. Otherwise each could be obsolete before it has a second holder.
     """
-    return (plan_id.job, plan_id.number) in evacuation.copies
+    return transfers.find(plan_id.job, plan_id.number) is not None
 
 
 def _is_superseded(registry: RegistryState, checkpoint_id: CheckpointId) -> bool:
@@ -171,7 +171,7 @@ def _is_being_fetched(
 
 
 def find_readable_checkpoints(
-    registry: RegistryState, evacuation: EvacuationMemory, read: InputRead
+    registry: RegistryState, transfers: Transfers, read: InputRead
 ) -> JobRecord | None:
     """Return the job, if the reader runs the instance or its gang, or was ordered to copy it."""
     job = registry.jobs.records.get(JobName(read.job))
@@ -184,8 +184,8 @@ def find_readable_checkpoints(
         return job
     if job.info.policy.is_gang and read.agent_id in registry.jobs.running_on(job.info.name):
         return job
-    copy = evacuation.copies.get((job.info.name, read.checkpoint_of))
-    if copy is not None and copy.target == read.agent_id and copy.id.job_index == job.index:
+    copy = transfers.find(job.info.name, read.checkpoint_of)
+    if copy is not None and copy.target == read.agent_id and copy.job_index == job.index:
         return job
     return None
 

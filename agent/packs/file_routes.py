@@ -6,29 +6,30 @@ the launch that `latest` in a path refers to.
 
 import asyncio
 import errno
-import os
-import threading
 from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
 from typing import Final
 from urllib.parse import quote
 
 from aiohttp import web
 
-from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
-from trimast.agent.sandbox.files import (
+from trimast.agent.packs.files import (
     ENTRIES_MAX,
+    OpenFile,
     PathLookup,
     SandboxPath,
     list_directory,
     open_file,
+    read_range,
 )
+from trimast.agent.packs.format import PackDamaged
+from trimast.agent.packs.reader import INTERRUPTED
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, json_response
 from trimast.net.server.http_server import abort_connection, json_error
 from trimast.output.protocol import OMITTED_HEADER
 
 READ_BYTES_MAX: Final = 16 * 4096
-CHUNK_BYTES: Final = 256 * 1024
 OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
 READER_TIMEOUT_S: Final = 60.0
 STATUS_OF_ERRNO: Final = {
@@ -42,6 +43,7 @@ STATUS_OF_ERRNO: Final = {
     errno.EISDIR: 400,
     errno.EINVAL: 400,
     errno.ENXIO: 400,
+    errno.EIO: 410,
 }
 
 Handler = Callable[[web.Request, SandboxPath], Awaitable[web.StreamResponse]]
@@ -52,21 +54,11 @@ class BadQuery(ValueError):
 
 
 class FilesApi:
-    """The handlers of the `/files` endpoints.
+    """The handlers of the `/files` endpoints."""
 
-    Args:
-        rotation: The lock of the log rotation, which changes offsets in files.
-    """
-
-    def __init__(
-        self,
-        paths: PathLookup,
-        rotation: threading.Lock,
-        verify: Verify = assume_intact,
-    ) -> None:
-        self._verify = verify
+    def __init__(self, paths: PathLookup) -> None:
         self._paths = paths
-        self._rotation = rotation
+        self._reader = paths.reader
 
     def mount(self, app: web.Application) -> None:
         for name, handler in (
@@ -92,10 +84,8 @@ class FilesApi:
                 if resolved is None:
                     return json_error(404, "no task of this agent has a sandbox with this path")
                 # A listing promises no contents, and leads to what is left of an interrupted task.
-                has_contents = handler != self._browse
-                sandbox = resolved.sandbox
-                if has_contents and not await asyncio.to_thread(can_serve, sandbox, self._verify):
-                    return json_error(410, DAMAGED)
+                if not resolved.run.can_serve(may_be_partial=handler == self._browse):
+                    return json_error(410, INTERRUPTED)
                 return await handler(request, resolved)
             except BadQuery as error:
                 return json_error(400, str(error))
@@ -112,7 +102,9 @@ class FilesApi:
         limit = _optional_number(request, "limit", ENTRIES_MAX)
         if limit == -1:
             limit = ENTRIES_MAX
-        files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit)
+        files, omitted = await asyncio.to_thread(
+            list_directory, self._reader, resolved, path, limit
+        )
         headers = {OMITTED_HEADER: str(omitted)} if omitted else {}
         return await json_response(request, [info.document() for info in files], headers)
 
@@ -125,45 +117,39 @@ class FilesApi:
 
     def _read_range(self, resolved: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
         """Return an offset and the data there. Without an offset, return only the file's size."""
-        file, size = open_file(resolved)
-        try:
-            if offset == -1 or offset > size:
-                return size, b""
-            wanted = READ_BYTES_MAX
-            if length != -1:
-                wanted = min(length, READ_BYTES_MAX)
-            with self._rotation:
-                return offset, os.pread(file, wanted, offset)
-        finally:
-            os.close(file)
+        wanted = READ_BYTES_MAX if length == -1 else min(length, READ_BYTES_MAX)
+        if offset == -1:
+            offset = OFFSET_MAX
+        size, data = read_range(self._reader, resolved, offset, wanted)
+        return min(offset, size), data
 
     async def _download(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
-        file, size = await asyncio.to_thread(open_file, resolved)
-        try:
+        with closing(await asyncio.to_thread(open_file, self._reader, resolved)) as file:
             name = quote(resolved.below.rpartition("/")[2].encode("utf-8", "replace"))
             response = web.StreamResponse(
                 headers={
                     "Content-Type": "application/octet-stream",
                     "Content-Disposition": f"attachment; filename*=UTF-8''{name}",
-                    "Content-Length": str(size),
+                    "Content-Length": str(file.size),
                 }
             )
             await response.prepare(request)
-            await _send(request, response, file, size)
+            await _send(request, response, file)
             return response
-        finally:
-            os.close(file)
 
 
-async def _send(request: web.Request, response: web.StreamResponse, file: int, size: int) -> None:
-    offset = 0
-    while offset < size:
-        data = await asyncio.to_thread(os.pread, file, min(CHUNK_BYTES, size - offset), offset)
+async def _send(request: web.Request, response: web.StreamResponse, file: OpenFile) -> None:
+    chunks = file.read(0, file.size)
+    left = file.size
+    while left:
+        data = b""
+        with suppress(PackDamaged):
+            data = await asyncio.to_thread(next, chunks, b"")
         if not data:
-            # The file became shorter. Abort, so that the client notices that data is missing.
+            # The file is damaged or became shorter. Abort, so that the client notices.
             abort_connection(request)
             return
-        offset += len(data)
+        left -= len(data)
         async with asyncio.timeout(READER_TIMEOUT_S):
             await response.write(data)
 

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import stat
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -30,14 +31,19 @@ class Staging:
         self._written: dict[str, FileHeader] = {}
 
     def write(self, file: FileHeader, data: Iterator[bytes]) -> None:
-        """Add a file, or replace an earlier copy. Threads may write different instances."""
+        """Add an entry, or replace an earlier copy. Threads may write different instances."""
         if self._is_in_place and is_stream_or_bytecode(file.path):
             return
         path = self._locate(file)
+        if file.is_directory:
+            self._make_directory(path)
+            # Without the owner's permissions, it could be neither moved nor updated.
+            os.chmod(f"{self._root}/{path}", (file.mode or 0) & 0o777 | stat.S_IRWXU)
+            return
         self._make_directory(path.rpartition("/")[0])
         self._discard(path)
         if not file.link:
-            _write_file(f"{self._root}/{path}", data, 0o777 if file.is_executable else 0o666)
+            _write_file(f"{self._root}/{path}", file, data)
         self._written[path] = file
 
     def complete(self, broken: Collection[int]) -> list[str]:
@@ -74,9 +80,14 @@ class Staging:
             os.unlink(f"{self._root}/{path}")
 
 
-def _write_file(path: str, data: Iterator[bytes], mode: int) -> None:
-    file = os.open(path, _NEW, mode)
+def _write_file(path: str, header: FileHeader, data: Iterator[bytes]) -> None:
+    mode = header.mode
+    if mode is None:
+        mode = 0o777 if header.is_executable else 0o666
+    file = os.open(path, _NEW, mode & 0o777)
     try:
+        if header.mode is not None:
+            os.fchmod(file, mode & 0o777)  # The umask has applied when the task wrote it.
         for chunk in data:
             write_all(file, chunk)
     except BaseException:

@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import stat
-import threading
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -13,9 +12,10 @@ import pytest
 
 from tests.harness.agent.http_routes import showing
 from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.agent.packs import create_reader
 from tests.harness.other_user import own_name
-from trimast.agent.sandbox.file_routes import FilesApi
-from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.packs.file_routes import FilesApi
+from trimast.agent.packs.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 
 BOX = "/frameworks/f/executors/t/latest"
@@ -46,7 +46,7 @@ def get(box: Path, what: str, **query: str | int) -> Response:
     work_dir = box.parents[7]
     boxes = Sandboxes(work_dir / "slaves")
     boxes._register(SandboxRecord(KEY, int(box.name), box, ""))
-    api = FilesApi(PathLookup(boxes, work_dir), threading.Lock())
+    api = FilesApi(PathLookup(create_reader(boxes), work_dir))
     text = "&".join(f"{name}={quote(str(value), safe='')}" for name, value in query.items())
 
     async def main() -> Response:

@@ -1,4 +1,4 @@
-"""An archive on the agent's disk: the concatenation of the files `0`, `1`, ... of a directory.
+"""The archive of a checkpoint on the disk: the files `0`, `1`, ... of a directory, joined.
 
 Each large file is a segment of its own. After the exit of its task, it becomes one by a hard link,
 and so takes neither a copy nor further space. Small files share a segment, and so one fsync.
@@ -10,13 +10,14 @@ an instance share them by hard links, and only new ones travel. All calls block.
 import errno
 import hashlib
 import os
-import shutil
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES
+from trimast.model.jobs.checkpoints import CheckpointId, TakenCheckpoint
 from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.model.value import Value
 from trimast.process.durable_files import write_all
@@ -37,22 +38,61 @@ class Segment(Value):
     size_bytes: int
 
 
+class HeldCheckpoint(Value):
+    """The record of a checkpoint on this agent.
+
+    Attributes:
+        digest, size_bytes: The SHA-256 and the size of its archive.
+        directory: Its path in the sandbox from which it was taken, or "" for any copy.
+        changes_digest, changes_bytes, had_conflicts: As in `TakenCheckpoint`; unset for the copy
+            of another agent's checkpoint.
+        segments: Empty in older records, whose segments have no names.
+        carried_bytes: The size of the part with the results outside the directory.
+    """
+
+    id: CheckpointId
+    owner: str
+    digest: bytes
+    size_bytes: int
+    segment_count: int
+    directory: str = ""
+    changes_digest: bytes = b""
+    changes_bytes: int = 0
+    had_conflicts: bool = False
+    segments: tuple[Segment, ...] = ()
+    carried_bytes: int = 0
+
+    def measure(self, numbers: range) -> int:
+        return sum(self.segments[number].size_bytes for number in numbers)
+
+    def report(self, *, is_stored: bool = False) -> TakenCheckpoint:
+        return TakenCheckpoint(
+            self.digest,
+            self.size_bytes,
+            is_stored,
+            is_empty=self.size_bytes == self.carried_bytes,
+            changes_digest=self.changes_digest,
+            changes_bytes=self.changes_bytes,
+            had_conflicts=self.had_conflicts,
+        )
+
+
 class SegmentWriter:
     """Appends to the archive in an empty directory that no user can enter. Raises OSError.
 
     Args:
-        reserve_bytes: The free space that copies of large files must leave.
+        find_room: Returns the space that copies of large files may take.
 
     Attributes:
         segments: The segments that are complete.
         size_bytes: The size of the archive.
     """
 
-    def __init__(self, directory: Path, reserve_bytes: int) -> None:
+    def __init__(self, directory: Path, find_room: Callable[[], Size]) -> None:
         self.directory: Final = directory
         self.segments: list[Segment] = []
         self.size_bytes = 0
-        self._reserve_bytes = reserve_bytes
+        self._find_room = find_room
         self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         self._last: int | None = None
         self._last_digest = hashlib.sha256()
@@ -101,7 +141,7 @@ class SegmentWriter:
         self._add(segment)
 
     def require_room(self, size_bytes: int) -> None:
-        if shutil.disk_usage(self.directory).free - size_bytes < self._reserve_bytes:
+        if self._find_room().bytes < size_bytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def sync(self) -> None:

@@ -1,1 +1,0 @@
-"""Tells agents where checkpoints are, and moves them off agents that leave."""
