@@ -116,6 +116,12 @@ def test_every_reader_goes_on_without_the_agent_that_has_run_a_job(cluster):
         cluster.revive(victim, "agent")
 
 
+def test_an_operator_copies_results_from_a_disk(cluster):
+    finish(cluster, "orphan", WRITER, "--count", "2")
+    cluster.run("agent", "unpack", find_packs(cluster, "orphan")[0].parent, "saved")
+    check_written("saved", 2)
+
+
 def read_status(cluster):
     with cluster.begin("status") as status:
         return status.communicate(timeout=WAIT_MAX_S)[0]

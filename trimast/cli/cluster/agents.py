@@ -12,6 +12,7 @@ from trimast.cli.completion import complete_agent
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
+from trimast.cli.servers import exec_module
 from trimast.model.jobs.under_replication import describe_sole_copies
 from trimast.model.strings import pluralize, printable
 from trimast.model.times import parse_planned_time
@@ -370,3 +371,15 @@ def _resolve(api: ApiClient, agent: str, *, prefers_absent: bool = False) -> str
 
 def _path(agent_id: str) -> str:
     return f"/v1/agents/{quote_name(agent_id)}"
+
+
+@agent.command()
+@click.argument("packs", type=click.Path(exists=True, file_okay=False))
+@click.argument("directory", metavar="DIR")
+def unpack(packs: str, directory: str) -> None:
+    """Copy results from an agent's disk, without a cluster.
+
+    PACKS is WORK_DIR/packs/JOB. The new directory DIR gets the last attempt of each instance that
+    this agent has, whether or not it has succeeded.
+    """
+    exec_module("trimast.agent.packs", (packs, directory))
