@@ -53,6 +53,7 @@ agent: Final = ServerGroup(
                 "Confirm that the missing agents are lost.",
             ),
             "trust": ("cluster.agents:trust", "Allow the resources that an agent claims."),
+            "unpack": ("cluster.agents:unpack", "Copy results from an agent's disk."),
             "reset": ("machines.control:reset", "Let this machine forget which agent it is."),
             "run": ("servers:run_agent", "Run an agent in the foreground; see its --help."),
         }

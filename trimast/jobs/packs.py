@@ -1,7 +1,7 @@
 """Divides the files of a job into packs: tar archives of which an edit changes only one.
 
 A pack is generated anew for each reader, so that it needs neither memory nor a temporary file.
-See docs/decisions/0113-projects-travel-in-packs.md.
+See docs/decisions/0113-projects-travel-in-archives.md.
 """
 
 import hashlib

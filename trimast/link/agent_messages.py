@@ -178,9 +178,8 @@ def hello_from_proto(message: pb.Hello, link_id: LinkId, ip_address: str) -> Hel
         raise BadMessage(f"an agent's port must be between 0 and {_PORT_MAX}, not {info.http_port}")
     _check_incarnation(hello.incarnation)
     can_be_node = hello.can_be_node and message.exchanges_files
-    return replace(hello, ip_address=ip_address, can_be_node=can_be_node)
     is_outdated = not all(getattr(message, capability) for capability in CAPABILITIES)
-    return replace(hello, ip_address=ip_address, is_outdated=is_outdated)
+    return replace(hello, ip_address=ip_address, can_be_node=can_be_node, is_outdated=is_outdated)
 
 
 def _check_incarnation(incarnation: Incarnation) -> None:

@@ -126,8 +126,8 @@ def test_a_placeholder_is_no_result_and_the_agent_never_opens_it(
     watch: PlaceholderWatch, sandbox: Path
 ) -> None:
     watch.begin(TASK, str(sandbox))
+    run = Run(KEY, 0, 0, 7, SandboxRecord(KEY, 7, sandbox, ""))
     with pytest.raises(OSError, match="placeholder"):
-        run = Run(KEY, 0, 0, 7, SandboxRecord(KEY, 7, sandbox, ""))
         open_file(create_reader(Sandboxes(sandbox)), SandboxPath(run, "d/a"))
     assert judge(watch, sandbox, "mv d old; echo 1 > old/b") is None
     kinds = [Contents(()).kind_of(path, (sandbox / path).stat()) for path in ("old/a", "old/b")]

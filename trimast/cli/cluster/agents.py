@@ -373,7 +373,7 @@ def _path(agent_id: str) -> str:
     return f"/v1/agents/{quote_name(agent_id)}"
 
 
-@agent.command()
+@click.command()
 @click.argument("packs", type=click.Path(exists=True, file_okay=False))
 @click.argument("directory", metavar="DIR")
 def unpack(packs: str, directory: str) -> None:
