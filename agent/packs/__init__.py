@@ -1,4 +1,4 @@
-"""What finished attempts have written: sealed once, and then only read, copied and deleted.
+"""Seals the results of finished attempts, and then only reads, copies and deletes them.
 
 See docs/explanations/stored-data.md.
 """

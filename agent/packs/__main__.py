@@ -7,9 +7,9 @@ from pathlib import Path
 from trimast.agent.packs.reader import Reader
 from trimast.agent.packs.store import PackStore
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.jobs.staging import Staging
 from trimast.model.ids import JobName
 from trimast.output.protocol import FileHeader, FileQuery
+from trimast.output.staging import Staging
 
 
 def unpack(packs: Path, target: Path) -> int:

@@ -118,7 +118,7 @@ def test_every_reader_goes_on_without_the_agent_that_has_run_a_job(cluster):
 
 def test_an_operator_copies_results_from_a_disk(cluster):
     finish(cluster, "orphan", WRITER, "--count", "2")
-    cluster.run("agent", "unpack", find_packs(cluster, "orphan")[0].parent, "saved")
+    cluster.run("agent", "unpack", str(find_packs(cluster, "orphan")[0].parent), "saved")
     check_written("saved", 2)
 
 

@@ -16,7 +16,6 @@ from typing import Final
 from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, locate, require_same_job
-from trimast.output.staging import Staging
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.client.http_peer import HttpPeer
@@ -28,6 +27,7 @@ from trimast.output.protocol import WHOLE, Attempts, FileHeader, FileQuery, File
 from trimast.output.reader import OtherHolder, Reader
 from trimast.output.result_table import column_of_parameter
 from trimast.output.spreadsheet import write_csv
+from trimast.output.staging import Staging
 from trimast.output.stored_job import StoredJob, wait_for_cache
 
 PARALLEL_AGENTS_MAX: Final = 16

@@ -1,4 +1,4 @@
-"""What an attempt has written comes back equal from either holder, or not at all."""
+"""The results of an attempt come back equal from either holder, or not at all."""
 
 import asyncio
 import os

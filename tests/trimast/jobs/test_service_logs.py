@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.clients.job_output import run
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.cli.job.logs import _Printer
+from trimast.cli.job.follower import Printer
 from trimast.model.jobs.items import JobItems
 from trimast.model.task_lifecycle import TaskState
 
@@ -79,7 +79,7 @@ def test_on_a_terminal_each_line_of_a_service_names_its_instance() -> None:
 
     screen = Terminal()
     with TextIOWrapper(screen) as stream:
-        printer = _Printer("web", JobItems(), is_service=True)
+        printer = Printer("web", JobItems(), is_service=True)
         for number, data in ((0, b"a\nb"), (0, b"c\nd"), (1, b"e\n")):
             printer.write(stream, number, data)
         assert screen.getvalue() == b"web.0 | a\nweb.0 | bc\nweb.0 | d\nweb.1 | e\n"

@@ -59,7 +59,7 @@ OPTION_GROUPS: Final = {
     "Python packages": "--requirements --extra --group --python-version",
     "Output and results": "--output --error --outputs --results --fetch",
     "Process": "--secret --cwd --user --clean --tty --no-stdin",
-    "More resources": "--nodes --memory-limit --oom-policy --resources",
+    "More resources": "--nodes --exclusive --memory-limit --oom-policy --resources",
     "Failures and stopping": (
         "--final-exit-code --max-failed --checkpoint --at-most-once --lost-after --kill-signal "
         "--kill-grace"
