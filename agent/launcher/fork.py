@@ -39,6 +39,8 @@ BATCH_MAX: Final = 64
 """How many tasks are forked before the gate opens."""
 UMASK: Final = 0o022
 OOM_SCORE_ADJ: Final = "/proc/self/oom_score_adj"
+RELAY_NAME: Final = "trimast-relay"
+"""The name of a forked process that stays beside its task, with the launcher's command line."""
 _TMP: Final = ("/tmp/", "/var/tmp/")
 _GO: Final = b"!"
 
@@ -109,6 +111,7 @@ class Forker:
         """Set up the forked process and exec the task's program."""
         try:
             os.setsid()
+            _name_process(RELAY_NAME)
             self._enter(order.cgroup)
             # Close all of the launcher's files, especially the write end of the gate.
             network = self._find_network(order)
@@ -157,6 +160,12 @@ class Forker:
         adopt_context(order.cwd or order.directory, order.restrictions, order.user)
         if order.umask is not None:
             os.umask(order.umask)
+
+
+def _name_process(name: str) -> None:
+    file = os.open("/proc/self/comm", os.O_WRONLY)
+    os.write(file, name.encode())
+    os.close(file)
 
 
 def explain_missing_program(order: StartTask, mounts: Mounts, error: OSError) -> OSError:

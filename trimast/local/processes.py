@@ -25,6 +25,8 @@ SERVER_MODULES: Final = ("trimast.master", "trimast.agent")
 LAUNCHER_MODULE: Final = "trimast.agent.launcher"
 KEEPER_MODULE: Final = "trimast.agent.launcher.keeper"
 """The keeper forks the launcher, which therefore has the same arguments but another name."""
+RELAY_NAME: Final = "trimast-relay"
+"""See `agent/launcher/fork.py`. A relay belongs to its task."""
 LAUNCHER_NAME: Final = "launcher"
 KILL_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.02
@@ -203,9 +205,13 @@ def keepers_under(directory: Path) -> Iterator[ProcessIdentity]:
 
 
 def _is_launcher(pid: int) -> bool:
+    return _read_name(pid) == LAUNCHER_NAME
+
+
+def _read_name(pid: int) -> str:
     with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/comm").read_text(encoding="utf-8").rstrip() == LAUNCHER_NAME
-    return False
+        return Path(f"/proc/{pid}/comm").read_text(encoding="utf-8", errors="replace").rstrip()
+    return ""
 
 
 def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
@@ -215,7 +221,7 @@ def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
             continue
         with contextlib.suppress(OSError):
             arguments = (entry / "cmdline").read_bytes().split(b"\0")
-            if not _runs_module(arguments, module):
+            if not _runs_module(arguments, module) or _read_name(int(entry.name)) == RELAY_NAME:
                 continue
             process = identify_process(int(entry.name))
             if process and any(_is_inside(argument, directory) for argument in arguments):
