@@ -208,7 +208,9 @@ def test_the_output_of_a_failed_instance_is_marked(served: ServedCluster, tmp_pa
     served.finish("job.0.0")
     served.finish("job.1.0", TaskState.FAILED)
     for result in (run("logs", "job"), run("fetch", "job", tmp_path / "to")):
-        assert (result.exit_code, "instance 1 failed" in result.stderr) == (0, True)
+        assert (result.exit_code, "instance 1 failed" in result.stderr) == (1, True)
+    assert (tmp_path / "to/1/stdout").read_text() == "job.1.0\n"
+    assert run("logs", "job", "--partial").exit_code == 0
 
 
 def test_a_cron_job_refers_to_its_latest_run(served: ServedCluster) -> None:
