@@ -5,7 +5,6 @@ reported to agents. The launcher writes one byte to standard output once agents 
 """
 
 import os
-import resource
 import signal
 import sys
 
@@ -16,6 +15,7 @@ from trimast.agent.launcher.journal_format import JournalVersionError
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.server import AnotherLauncher, Launcher, listen, lock_directory
 from trimast.agent.launcher.task_cgroups import TaskCgroups
+from trimast.process.system_calls import close_other_files
 
 FAILED = 1
 ALREADY_RUNNING = 75
@@ -30,7 +30,7 @@ def main(directory: str, idle_s: str, root: str = "", build: str = "") -> int:
 
 def close_inherited_files() -> None:
     """Close the agent's open files, which tasks must not inherit."""
-    os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+    close_other_files()
 
 
 def run_launcher(directory: str, idle_s: str, root: str, build: str) -> int:

@@ -12,7 +12,6 @@ import ctypes
 import errno
 import json
 import os
-import resource
 import selectors
 import signal
 import time
@@ -43,7 +42,7 @@ from trimast.agent.launcher.processes import process_facts
 from trimast.agent.launcher.trampoline import is_trampoline
 from trimast.agent.launcher.unix_sockets import receive_files
 from trimast.model.ids import LaunchId
-from trimast.process.system_calls import pidfd_open
+from trimast.process.system_calls import close_other_files, pidfd_open
 
 LOADING_MAX_S: Final = 5.0
 _RETRY_S: Final = 0.001
@@ -369,8 +368,7 @@ class ExecProcesses:
                 self._enter(launch.cgroup)
             for target, file in enumerate(_open_streams(order, agent_pid)):
                 os.dup2(file, target)
-            os.closerange(3, errors)
-            os.closerange(errors + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+            close_other_files(errors)
             reset_oom_score()
             context, namespaces = _inspect_task(launch)
             namespaces.join_launcher_created()

@@ -13,7 +13,6 @@ import os
 import resource
 import signal
 from collections.abc import Callable
-from itertools import pairwise
 from typing import Final, NoReturn
 
 from trimast.agent.launcher.bridge import join_bridge
@@ -33,6 +32,7 @@ from trimast.agent.launcher.terminal import run_in_terminal
 from trimast.agent.launcher.trampoline import NOT_STARTED, SIGNAL_IGNORED
 from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
 from trimast.model.jobs.start_error import StartError
+from trimast.process.system_calls import close_other_files
 from trimast.process.user_paths import open_task_file
 
 BATCH_MAX: Final = 64
@@ -115,9 +115,7 @@ class Forker:
             self._enter(order.cgroup)
             # Close all of the launcher's files, especially the write end of the gate.
             network = self._find_network(order)
-            kept = sorted((self._gate, errors, *(network.files if network else ())))
-            for low, high in pairwise((2, *kept, self.limits[1])):
-                os.closerange(low + 1, high)
+            close_other_files(self._gate, errors, *(network.files if network else ()))
             if os.read(self._gate, 1) != _GO:
                 raise OSError("the launcher has not opened the gate")
             mounts = self._choose_mounts(order)

@@ -23,7 +23,7 @@ from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.namespaces import join_network, provide_tun_device
 from trimast.agent.launcher.processes import list_tree
 from trimast.model.ids import LaunchId
-from trimast.process.system_calls import memfd_create
+from trimast.process.system_calls import close_other_files, memfd_create
 
 IDLE_MAX_S: Final = 5.0
 START_MAX_S: Final = 30
@@ -168,7 +168,7 @@ def _run_pasta(
         os.setsid()
         for stream, file in enumerate(streams):
             os.dup2(file, stream)
-        os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+        close_other_files()
         os.chdir("/")
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Otherwise older versions fail.
         if not (os.path.exists(_TUN) and os.stat(_TUN).st_mode & stat.S_IWOTH):

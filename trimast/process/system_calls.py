@@ -13,7 +13,7 @@ import os
 import struct
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache
 from typing import Final
 
@@ -66,6 +66,17 @@ def memfd_create(name: str) -> int:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
     return file
+
+
+def close_other_files(*kept: int) -> None:
+    """Close all descriptors but the standard streams and these.
+
+    In some Pythons, `os.closerange` tries each number up to the limit, which takes 26 ms.
+    """
+    for file in map(int, os.listdir("/proc/self/fd")):
+        if file > 2 and file not in kept:
+            with suppress(OSError):  # It is that of the listing.
+                os.close(file)
 
 
 def inotify_init() -> int:
