@@ -5,6 +5,7 @@ gap is an error. An instance is either complete or has a gap.
 """
 
 import os
+import posixpath
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -17,7 +18,7 @@ from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, locate, require_same_job
 from trimast.model.jobs.items import JobItems
-from trimast.model.jobs.patterns import escape_pattern
+from trimast.model.jobs.patterns import escape_pattern, unescape_pattern
 from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
@@ -233,6 +234,7 @@ def download(
     """Copy each file to `<number>/<its path in the sandbox>` in an empty directory.
 
     Args:
+        pattern: The name of a directory selects its contents, as in a job's `outputs`.
         is_in_place: Leave out the number, and stdout and stderr.
 
     Returns:
@@ -241,7 +243,25 @@ def download(
     Raises:
         OSError: A file cannot be written.
     """
-    staging = Staging(directory, is_in_place=is_in_place)
+    fetched, gaps = _stage(found, pattern, Staging(directory, is_in_place=is_in_place))
+    if fetched or gaps.is_transient:
+        return fetched, gaps
+    if contents := _match_contents(pattern):
+        fetched, inner_gaps = _stage(found, contents, Staging(directory, is_in_place=is_in_place))
+        if fetched:
+            return fetched, inner_gaps
+        gaps = gaps or inner_gaps
+    return fetched, gaps
+
+
+def _match_contents(pattern: str) -> str:
+    """Return a pattern for all that is below a path, or "" if the pattern is no plain path."""
+    if unescape_pattern(pattern) is None:
+        return ""
+    return f"{posixpath.normpath(pattern)}/*".removeprefix("./")
+
+
+def _stage(found: JobLocations, pattern: str, staging: Staging) -> tuple[list[str], Gaps]:
     gaps = read_files(
         found,
         pattern,
@@ -267,10 +287,11 @@ def deliver(
     complete = find_origins(found.in_states("done", "failed"))
     for incomplete in gaps.by_number:
         complete.pop(str(incomplete), None)
+    contents = _match_contents(pattern)
     existing = {
         f"{number}/{path}": complete.get(number)
         for number, path in _list_existing(found, destination.directory)
-        if fnmatchcase(path, pattern)
+        if fnmatchcase(path, pattern) or fnmatchcase(path, contents)
     }
     return destination.commit(staged, existing)
 

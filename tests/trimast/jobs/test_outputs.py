@@ -276,6 +276,20 @@ def test_fetch_keeps_links_and_the_executable_bit(served: ServedCluster, tmp_pat
     assert "has written a file like *.npy" in run("fetch", "job", "--file", "*.npy").stderr
 
 
+@pytest.mark.parametrize("pattern", ["plots", "plots/", "./plots"])
+def test_the_name_of_a_directory_fetches_its_contents(
+    served: ServedCluster, tmp_path: Path, pattern: str
+) -> None:
+    served.core.submit()
+    sandbox = served.finish("job.0.0", plots_old="other")
+    (sandbox / "plots/all").mkdir(parents=True)
+    (sandbox / "plots/all/loss").write_text("x")
+    for _ in range(2):
+        assert run("fetch", "job", tmp_path / "to", "--file", pattern).exit_code == 0
+    assert os.listdir(tmp_path / "to/0") == ["plots"]
+    assert (tmp_path / "to/0/plots/all/loss").read_text() == "x"
+
+
 def test_a_file_of_the_task_is_not_taken_for_rotated_output(
     served: ServedCluster, tmp_path: Path
 ) -> None:

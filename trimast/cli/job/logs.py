@@ -366,7 +366,7 @@ def report_gaps(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
     "pattern",
     default="*",
     metavar="PATTERN",
-    help="Copy only matching files, such as '*.npy'.",
+    help="Copy only matching files, such as '*.npy', or a directory.",
 )
 @click.option(
     "--in-place",
