@@ -77,7 +77,7 @@ def unpack_spool(spool: int, tree: SandboxTree, directory: str, stop: StopFlag) 
         path = f"{directory}/{entry.number}/{os.fsdecode(entry.path)}"
         try:
             if stat.S_ISLNK(entry.mode):
-                tree.symlink(path, os.fsdecode(entry.link))
+                tree.symlink(path, os.fsdecode(entry.link), may_escape=True)
             elif stat.S_ISDIR(entry.mode):
                 opened = tree.open_or_create_directory(path)
                 try:

@@ -53,6 +53,14 @@ def test_a_download_continues_when_an_agent_returns(
     assert (tmp_path / "inputs/job/1/a").read_text() == "one"
 
 
+def test_a_link_that_leaves_the_sandbox_arrives_as_it_was_written(
+    served: ServedCluster, sandbox: Path, tmp_path: Path
+) -> None:
+    (sandbox / "python").symlink_to("/usr/bin/python3")
+    download(served, tmp_path)
+    assert (tmp_path / "inputs/job/0/python").readlink() == Path("/usr/bin/python3")
+
+
 def test_a_deleted_sandbox_is_an_error(
     served: ServedCluster, sandbox: Path, tmp_path: Path
 ) -> None:
