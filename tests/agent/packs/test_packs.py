@@ -14,6 +14,7 @@ from tests.harness.agent.one_agent import AGENT
 from tests.harness.agent.packs import ROOMY, create_reader, seal
 from tests.harness.faults.power_cuts import power_cuts
 from tests.simulation.seeds import with_long
+from trimast.agent.packs.__main__ import unpack
 from trimast.agent.packs.format import INLINE_BYTES_MAX, PackDamaged
 from trimast.agent.packs.holder import Holder
 from trimast.agent.packs.output_routes import OutputRoutes
@@ -255,3 +256,16 @@ def test_a_power_cut_during_a_copy_loses_none_that_was_reported(first, second):
 def test_an_unsealed_result_survives_a_restart_but_not_a_reboot(first, incarnation, is_served):
     expected = describe(run(first))
     assert read(start(first.sandboxes.root, incarnation)) == (expected if is_served else None)
+
+
+def test_unpacking_says_that_an_attempt_has_not_succeeded(tmp_path: Path) -> None:
+    reader = start(tmp_path / "agent")
+    sandboxes = [run(reader, number) for number in range(2)]
+    failed = reader.sandboxes.find_record(sandboxes[1])
+    assert failed is not None
+    failed.has_failed = True
+    seal(reader, *sandboxes)
+    assert "; 1 did not succeed" in unpack(reader.store.root / JOB, tmp_path / "saved")
+    assert (tmp_path / "saved/1/stdout").read_bytes() == b"out"
+    with pytest.raises(FileExistsError, match="name a new directory"):
+        unpack(reader.store.root / JOB, tmp_path / "saved")
