@@ -21,7 +21,7 @@ from msgspec import Struct, msgpack
 from trimast.agent.sandbox.contents import CACHE, TMP, Contents, FileKind, wait_for_next_tick
 from trimast.model.jobs.sandbox_paths import is_output_name
 from trimast.process.durable_files import write_all
-from trimast.process.tree_walk import TreeTooLarge, walk_tree
+from trimast.process.tree_walk import TreeEntry, TreeTooLarge, walk_tree
 from trimast.process.user_paths import access_as, open_beneath, parts_of
 
 STATE: Final = ".trimast-node"
@@ -121,7 +121,10 @@ class NodeFiles:
         """Record the initial files. Only input is on all nodes, unlike resumed results."""
         contents = Contents.load(self._sandbox)
         newest_ns = 0
-        for path, info, stamp in self._walk():
+        for _, _, path, info in self._walk():
+            stamp = _stamp_of(info)
+            if stamp is None or not self.is_shared(path):
+                continue
             self.versions[path] = _Version(stamp, is_initial=True)
             newest_ns = max(newest_ns, info.st_ctime_ns)
             is_written = stat.S_ISREG(info.st_mode) and is_first
@@ -135,10 +138,14 @@ class NodeFiles:
         newest_ns = 0
         with self.lock:
             missing = dict(self.versions)
-            for path, info, stamp in self._walk():
+            for _, _, path, info in self._walk():
                 known = missing.pop(path, None)
-                if known is None or known.stamp != stamp:
-                    self.record(path, _Version(stamp))
+                file_stamp = (info.st_mode, info.st_ino, info.st_size, info.st_ctime_ns)
+                if known is not None and known.stamp == file_stamp:
+                    continue  # Each step examines every file, so this case must be fast.
+                stamp = _stamp_of(info) if self.is_shared(path) else None
+                if stamp != (known and known.stamp):
+                    self.record(path, None if stamp is None else _Version(stamp))
                     newest_ns = max(newest_ns, info.st_ctime_ns)
             for path in missing:
                 self.record(path, None)
@@ -146,11 +153,8 @@ class NodeFiles:
                 raise TreeTooLarge(f"the nodes lack more than {UNSENT_MAX:,} files together")
         wait_for_next_tick(newest_ns)
 
-    def _walk(self) -> Iterator[tuple[str, os.stat_result, tuple[int, int, int, int]]]:
-        is_shared = self.is_shared
-        for _, _, path, info in walk_tree(self._sandbox, enters=is_shared, entries_max=FILES_MAX):
-            if is_shared(path) and (stamp := _stamp_of(info)):
-                yield path, info, stamp
+    def _walk(self) -> Iterator[TreeEntry]:
+        return walk_tree(self._sandbox, enters=self.is_shared, entries_max=FILES_MAX)
 
     def is_shared(self, path: str) -> bool:
         """Return whether all nodes have a path, if they have its parent."""
