@@ -131,13 +131,15 @@ class Reader:
         for record in records:
             if run := runs.get((record.key, record.fence)):
                 run.sandbox = record
-            elif record.stage is not Stage.SEALED or self._find_sealed(record) is not None:
+                if record.stage is Stage.LOG:
+                    run.sealed = None  # Its pack has only the end of its output.
+            elif record.stage is not Stage.SEALED or self.find_sealed(record) is not None:
                 instance = InstanceId.parse(record.key.task_id)
                 run = Run(record.key, instance.number, instance.attempt, record.fence, record)
                 runs[record.key, record.fence] = run
         return list(runs.values())
 
-    def _find_sealed(self, record: SandboxRecord) -> Sealed | None:
+    def find_sealed(self, record: SandboxRecord) -> Sealed | None:
         instance = InstanceId.parse(record.key.task_id)
         for sealed in self.store.find(instance.job, [instance.number]):
             if (sealed.entry.attempt, sealed.entry.fence) == (instance.attempt, record.fence):
@@ -147,7 +149,7 @@ class Reader:
     def refresh(self, run: Run) -> None:
         """Let a run have the pack that was published since it was found."""
         if run.sealed is None and run.sandbox is not None and run.sandbox.stage is Stage.SEALED:
-            run.sealed = self._find_sealed(run.sandbox)
+            run.sealed = self.find_sealed(run.sandbox)
 
     def owner_of(self, run: Run) -> str:
         """Return the user with access to a launch. After a handover, another has started it."""

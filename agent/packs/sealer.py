@@ -153,6 +153,15 @@ class Sealer:
             while group:
                 self._write_pack(job, owner, kind, group)
 
+    def seal_tails(self, record: SandboxRecord) -> None:
+        """Seal the end of a service's output, and leave its sandbox as it is. Raises OSError."""
+        instance = InstanceId.parse(record.key.task_id)
+        entry = Entry(instance.number, instance.attempt, record.fence)
+        with self._store.write(record.owner, PackKind.FAILED) as writer:
+            with writer.add_record(entry) as rows:
+                SandboxSealer(record.path, rows, self._rotation).seal_tails()
+            self._store.publish(instance.job, writer)
+
     def _is_sealed_already(self, job: JobName, record: SandboxRecord) -> bool:
         """Recognize a sandbox whose pack was published right before the agent's restart."""
         if not record.is_from_earlier_process:

@@ -31,7 +31,7 @@ from trimast.agent.sandbox.contents import (
 from trimast.agent.sandbox.output_files import is_rotated, read_results
 from trimast.model.jobs.sandbox_paths import is_output_name
 from trimast.model.units import STAT_BLOCK_BYTES
-from trimast.output.protocol import STREAMS
+from trimast.output.protocol import STREAMS, FileRange
 from trimast.process.tree_walk import TreeEntry, walk_tree
 from trimast.process.user_paths import (
     are_hard_links_protected,
@@ -41,6 +41,8 @@ from trimast.process.user_paths import (
 )
 
 INPUTS_NAMED_MAX: Final = 20
+TAIL_BYTES: Final = 1024 * 1024
+"""How much of each stream of a service gets a second holder."""
 _UNCHECKED_BYTES: Final = 4 * 1024 * 1024
 """The copies of small files may take this much before the free space is read."""
 
@@ -93,6 +95,25 @@ class SandboxSealer:
             inputs=tuple(self._inputs),
         )
         self._record.end_frame(summary)
+
+    def seal_tails(self) -> None:
+        """Seal only the end of each stream."""
+        owner = os.lstat(self._sandbox)
+        for name in sorted(STREAMS):
+            row = Row(os.fsencode(name), stat.S_IFREG | 0o644, owner.st_mtime)
+            tail = FileRange(None, TAIL_BYTES)
+            for fields, chunks in read_results(self._sandbox, name, self._rotation, part=tail):
+                if "size" not in fields:
+                    continue  # The task has replaced it with a link.
+                blocks = list(chunks)
+                data = b"".join(blocks)
+                row.size = len(data)
+                row.dropped = fields["dropped"] + fields["size"] - len(data)
+                if len(data) <= INLINE_BYTES_MAX:
+                    self._record.add(row, data)
+                else:
+                    self._add_chunks(row, blocks)
+        self._record.end_frame(Summary(uid=owner.st_uid, gid=owner.st_gid, has_scratch=True))
 
     @property
     def has_scratch(self) -> bool:
@@ -226,11 +247,14 @@ class SandboxSealer:
         for fields, chunks in read_results(self._sandbox, name, self._rotation):
             row.size = fields["size"]
             row.dropped = fields["dropped"]
-            row.blob, path = self._record.reserve_blob()
-            row.blocks = write_blob(path, row.size, _number_chunks(chunks))
-            self._record.pack.sync_soon(path)
-            self._record.count_blob_bytes(row.size)
-            self._record.add(row)
+            self._add_chunks(row, chunks)
+
+    def _add_chunks(self, row: Row, chunks: Iterable[bytes]) -> None:
+        row.blob, path = self._record.reserve_blob()
+        row.blocks = write_blob(path, row.size, _number_chunks(chunks))
+        self._record.pack.sync_soon(path)
+        self._record.count_blob_bytes(row.size)
+        self._record.add(row)
 
 
 def write_blob(path: Path, size_bytes: int, blocks: Iterable[tuple[int, bytes]]) -> bytes:

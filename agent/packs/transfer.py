@@ -10,6 +10,7 @@ import asyncio
 import os
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from enum import IntEnum
 from typing import Final
 
@@ -23,6 +24,7 @@ from trimast.agent.packs.reader import Reader, Run
 from trimast.agent.packs.records import Record
 from trimast.agent.packs.sealer import Sealer
 from trimast.agent.packs.store import Sealed
+from trimast.agent.sandbox.sandboxes import SandboxRecord, Stage
 from trimast.model.ids import JobName
 from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.net.server.http_server import json_error
@@ -65,6 +67,9 @@ class TransferRoutes:
         runs = await asyncio.to_thread(self._find, wanted)
         if any(owner not in (None, self._reader.owner_of(run)) for run in runs.values()):
             return json_error(403, OF_ANOTHER_USER)
+        for run in runs.values():
+            if run.sandbox is not None and run.sandbox.stage is Stage.LOG:
+                run.sealed = await asyncio.to_thread(self._find_tails, run.sandbox)
         is_flushed = True
         if unsealed := [run.sandbox for run in runs.values() if run.sandbox and not run.sealed]:
             for sandbox in unsealed:
@@ -75,6 +80,13 @@ class TransferRoutes:
     def _find(self, wanted: Attempts) -> dict[int, Run]:
         job = JobName(wanted.job)
         return self._reader.find_attempts(job, wanted.since, wanted.numbers, wanted.attempt or 0)
+
+    def _find_tails(self, sandbox: SandboxRecord) -> Sealed | None:
+        """Return the end of a service's output, which is sealed only for a copy."""
+        if self._reader.find_sealed(sandbox) is None:
+            with suppress(OSError):  # The response says that it cannot be read.
+                self._sealer.seal_tails(sandbox)
+        return self._reader.find_sealed(sandbox)
 
     def _encode(
         self, wanted: Attempts, runs: dict[int, Run], room_bytes: int, is_flushed: bool

@@ -72,6 +72,8 @@ def can_recompute(state: RegistryState, job: JobRecord) -> bool:
     """Return whether instances may run again now, without a request of the job's owner."""
     if job.ended_at_ms is not None or job.cancelled or job.info.policy.is_at_most_once:
         return False
+    if job.info.policy.is_service:  # It has only logs.
+        return False
     if job.info.policy.is_gang:  # It can only start as a whole.
         return state.jobs.is_copying(job) and not job.failed
     return True

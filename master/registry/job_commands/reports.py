@@ -156,6 +156,14 @@ def _is_worth_copying(state: RegistryState, job: JobRecord, record: Attempt) -> 
     return has_exited and not (record.is_stored or record.is_rejected_for_disk)
 
 
+def _has_crash_log(state: RegistryState, job: JobRecord, record: Attempt) -> bool:
+    """Return whether the end of the output of a service's attempt gets a second holder."""
+    if not job.info.policy.is_service or not state.follows(FeatureGate.COPY_LAST_ATTEMPTS):
+        return False
+    has_exited = record.exit_code is not None or record.signal is not None
+    return has_exited and record.has_own_failure
+
+
 def _await_copies(state: RegistryState, task: TaskRecord, at_ms: int) -> None:
     """Keep the job of a task from finishing before the result has a second holder."""
     job = state.jobs.records.get(task.instance_id.job)
@@ -325,6 +333,8 @@ def _finish_attempt(
             and _is_worth_copying(state, job, record)
         ):
             state.jobs.attempts.add(name, replace(record, changed_holders=record.holders))
+    if waiting is not None and _has_crash_log(state, job, record):
+        state.jobs.attempts.add(name, replace(record, changed_holders=record.holders))
     state.jobs.set_instance(name, number, waiting)
     if job.info.policy.is_gang and waiting is not None and instance.stopping is None:
         job = reset_gang(state.jobs, job)

@@ -94,6 +94,8 @@ def wants_copies(state: RegistryState, job: JobRecord) -> bool:
     """Return whether the files of a job need two holders now. Logs do until they may expire."""
     if needs_results(state, job):
         return True
+    if job.info.policy.is_service:
+        return job.ended_at_ms is None and state.follows(FeatureGate.COPY_LAST_ATTEMPTS)
     if job.is_fetched or not is_copied(state, job) or (job.has_results and job.done):
         return False
     return job.ended_at_ms is None or state.clock_ms < job.ended_clock_ms + RETRY_WINDOW_MS

@@ -320,7 +320,7 @@ def locate_previous(
             last[attempt.number] = attempt
     groups: dict[_Group, list[int]] = {}
     for number, attempt in sorted(last.items()):
-        holders = (attempt.agent_id,)
+        holders = attempt.holders or (attempt.agent_id,)
         where = Whereabouts(attempt.attempt, attempt.agent_id, holders, attempt.is_stored, True)
         groups.setdefault(("failed", where), []).append(number)
     return [_location(registry, key, numbers) for key, numbers in groups.items()]
