@@ -22,6 +22,7 @@ class Tail:
         reader: Replace it when the task has been stored, to continue even if the agent fails.
         position: The bytes that were read, skipped or missed.
         missed_bytes: Output that rotation has deleted before it was read.
+        carried_bytes: The output of those earlier attempts, as far as `read` has learned.
     """
 
     def __init__(
@@ -30,6 +31,7 @@ class Tail:
         self.reader = reader
         self.position = 0
         self.missed_bytes = 0
+        self.carried_bytes = 0
         self._name = name
         self._holds = holds
         self._skips_carried = skips_carried
@@ -62,6 +64,7 @@ class Tail:
         if self.position == self._final_bytes:
             return b""
         entry, data = self._read(self.position, self._piece_bytes)
+        self.carried_bytes = max(self.carried_bytes, entry.carried)
         if self._skips_carried and self.position < entry.carried:
             self.position = entry.carried
             entry, data = self._read(self.position, self._piece_bytes)

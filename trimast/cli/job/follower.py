@@ -225,7 +225,7 @@ class Follower:
         try:
             while tail.output.position < end and (data := tail.output.read()):
                 if tail.repeated is not None:
-                    data = tail.repeated.select_new(data)
+                    data = tail.repeated.select_new(data, tail.output.carried_bytes)
                 self._write(tail, data, is_last=False)
             tail.error = ""
         except ReadError as error:

@@ -22,6 +22,11 @@ class RepeatedOutput:
         """How much of the present attempt's output is delivered or skipped."""
         self._undecided = bytearray()
         self._has_diverged = False
+        self._read_bytes = 0
+        """The length of the present attempt's output so far."""
+        self._carried_bytes = 0
+        self._earlier_bytes = 0
+        """How much was delivered of the output that the present attempt may continue."""
 
     @property
     def is_exact(self) -> bool:
@@ -36,15 +41,32 @@ class RepeatedOutput:
     def _delivered_bytes(self) -> int:
         return self._whole_bytes + len(self._last_block)
 
+    @property
+    def _shown_bytes(self) -> int:
+        """The length of what the present attempt has carried over from delivered output."""
+        return min(self._carried_bytes, self._earlier_bytes)
+
     def begin_attempt(self) -> None:
+        if self._read_bytes:
+            self._earlier_bytes = max(self._read_bytes, self._shown_bytes)
+        self._read_bytes = 0
+        self._carried_bytes = 0
         self._position = 0
         self._undecided.clear()
 
-    def select_new(self, data: bytes) -> bytes:
-        """Return what to deliver of the next output. After a difference, that is all of it."""
-        if self._has_diverged:
-            return data
+    def select_new(self, data: bytes, carried_bytes: int = 0) -> bytes:
+        """Return what to deliver of the next output.
+
+        After a difference, that is all of it, except what a resumed attempt has carried over.
+
+        Args:
+            carried_bytes: How much of the attempt's output is from the attempts that it continues.
+        """
+        self._read_bytes += len(data)
+        self._carried_bytes = carried_bytes
         self._undecided += data
+        if self._has_diverged:
+            return self.flush()
         self._skip_repetition()
         if not self._has_diverged and self._position < self._delivered_bytes:
             return b""
@@ -54,7 +76,8 @@ class RepeatedOutput:
 
     def flush(self) -> bytes:
         """Return the output that could not be compared yet. Call this after the last attempt."""
-        undecided = bytes(self._undecided)
+        begin = self._read_bytes - len(self._undecided)
+        undecided = bytes(self._undecided[max(0, self._shown_bytes - begin) :])
         self._undecided.clear()
         return undecided
 

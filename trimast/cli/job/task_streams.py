@@ -193,15 +193,15 @@ class TaskStreams:
             self._outputs = outputs  # Without a ReadError, the attempt has output.
             if data:
                 has_copied = True
-                self._print(file, data)
+                self._print(file, data, output.carried_bytes)
         return has_copied
 
-    def _print(self, file: int, data: bytes) -> None:
+    def _print(self, file: int, data: bytes, carried_bytes: int) -> None:
         with self._printing:
             if self._is_abandoned:
                 return
             if file == 1 and self._repeated is not None:
-                data = self._repeated.select_new(data)
+                data = self._repeated.select_new(data, carried_bytes)
             write_all(file, data)
 
     def abandon(self) -> None:
