@@ -17,7 +17,7 @@ _FUNCTIONS: Final = {
 }
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
-        auth/guard checkpoints/segments checkpoints/storage auth/backups:_open_draft
+        auth/guard packs/segments packs/store packs/writer auth/backups:_open_draft
         checkpoints/snapshot:pack checkpoints/snapshot:_stage launcher/leases:_signal_container
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
@@ -35,7 +35,7 @@ REVIEWED: Final = {
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
-        sandbox/checksums:recover sandbox/shelf
+        migrations:take_over packs/sealing:write_blob checkpoints/carried:copy_if_resting
         runtime/podman/exit_marker runtime/uses/routes runtime/loopbacks launcher/own_networks
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
@@ -46,6 +46,7 @@ REVIEWED: Final = {
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
         runtime/node_files:open_parent
         runtime/preparation:_grant_access sandbox/contents:write_sidecar
+        migrations:_name_hidden_results migrations:_read_digests
         sandbox/contents:read_sidecar launcher/placeholders:begin
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
         sandbox/sandboxes:owner_of sandbox/volumes:_hand_over checkpoints/listing:open
@@ -66,7 +67,7 @@ REVIEWED: Final = {
     "It works relative to a descriptor, and follows no link.": """
         runtime/node_files:_remove_directory runtime/node_files:_stage runtime/node_files:_read
         sandbox/fetcher/sandbox_tree:symlink sandbox/placeholders:create_placeholders
-        results/copy_writer:_write_file checkpoints/snapshot:_pin checkpoints/snapshot:_open
+        checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,
     "It runs as the user of the task.": """
         launcher/relay environments/compile_bytecode environments/install_conda
@@ -74,7 +75,8 @@ REVIEWED: Final = {
     """,
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform
-        checkpoints/downloads:_request checkpoints/downloads:_finish_restore
+        checkpoints/downloads:_request checkpoints/downloads:_report_conflicts
+        packs/holder:_request checkpoints/builder:_add_file checkpoints/builder:stage_resting
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
         environments/activation:read_variables runtime/uses/forwarder:_bind
     """,

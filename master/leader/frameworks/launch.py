@@ -9,6 +9,7 @@ from trimast.master.leader.effects import LeaderEffect, SendOrder, SendUpdate
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.accept_steps import resume_steps
 from trimast.master.leader.frameworks.decline import add_filter
+from trimast.master.leader.frameworks.launch_proposals import propose_again
 from trimast.master.leader.frameworks.state import Frameworks
 from trimast.master.leader.frameworks.status_updates import master_update
 from trimast.master.leader.grace_periods import limit_grace
@@ -39,11 +40,16 @@ def _finish_launch(
 ) -> list[LeaderEffect]:
     agent_id = launch.tasks[0].agent_id
     keys = [TaskKey(launch.framework_id, task.task_id) for task in launch.tasks]
+    is_killed = not state.killed_launches.isdisjoint(keys)
     for key in keys:
         state.launching.pop(key, None)
+        state.killed_launches.discard(key)
     if isinstance(outcome, Refused):
         holder = Participant(launch.framework_id, launch.role)
         state.ledger.cancel_promise(agent_id, holder, launch.takes)
+        is_repeatable = outcome.reason is RefusalReason.EXECUTOR_GONE and not is_killed
+        if is_repeatable and (proposal := propose_again(state, launch, now_ms)):
+            return [proposal]
         stream = state.stream_of.get(launch.framework_id)
         if stream is not None and outcome.reason is RefusalReason.OVERLOADED:
             # Without a filter the framework could try again at once, only to be refused again.

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.effects import LeaderEffect, SendUpdate, propose
 from trimast.master.leader.frameworks.state import Accept, Frameworks
@@ -73,13 +75,39 @@ def propose_launch(
     accept.left -= command.takes
     stream.launched_ms = now_ms
     reset_backoff(state, stream, now_ms)
-    holder = Participant(stream.framework_id, command.role)
+    return [_promise_and_propose(state, command, now_ms)]
+
+
+def propose_again(
+    state: Frameworks, launch: LaunchTask | LaunchGroup, now_ms: int
+) -> LeaderEffect | None:
+    """Repeat a launch whose executor has lost or gained its first task since the proposal.
+
+    Returns:
+        None if the resources that it needs now are not free.
+    """
+    key = executor_key(launch.framework_id, launch.tasks[0])
+    # Pending launches that count on the executor are refused too, unless one of them starts it.
+    founders = (other for other in state.launching.values() if not other.shares_executor)
+    is_shared = key in state.registry.tasks_of_executor or any(
+        executor_key(other.framework_id, other.tasks[0]) == key for other in founders
+    )
+    command = replace(launch, shares_executor=is_shared)
+    if not state.ledger.accounts[launch.tasks[0].agent_id].free.covers(command.takes):
+        return None
+    return _promise_and_propose(state, command, now_ms)
+
+
+def _promise_and_propose(
+    state: Frameworks, command: LaunchTask | LaunchGroup, now_ms: int
+) -> LeaderEffect:
+    holder = Participant(command.framework_id, command.role)
     # The registry learns of the launch only at its commit. Until then, the promise keeps the
     # resources out of other offers, and `launching` keeps the task ids from being reused.
-    state.ledger.promise(agent_id, holder, command.takes)
+    state.ledger.promise(command.tasks[0].agent_id, holder, command.takes)
     for task in command.tasks:
-        state.launching[TaskKey(stream.framework_id, task.task_id)] = command
-    return [propose(state, command, now_ms)]
+        state.launching[TaskKey(command.framework_id, task.task_id)] = command
+    return propose(state, command, now_ms)
 
 
 def ids_of(launch: Launch) -> tuple[TaskId, ...]:

@@ -240,7 +240,8 @@ def on_kill_requested(state: Frameworks, event: KillRequested, now_ms: int) -> l
         asked = ReconciliationRequested(event.stream_id, ((event.task_id, event.agent_id),))
         known = on_reconciliation_requested(state, asked, now_ms)
         return known + respond_to_request(event.request)
-    # If its launch is still being decided, the log decides the launch first.
+    if key in state.launching:  # The log decides the launch first.
+        state.killed_launches.add(key)
     return [propose(state, RequestKill(*key, event.grace_ms), now_ms, event.request)]
 
 

@@ -65,6 +65,7 @@ class Frameworks(LeaderContext):
         backoffs: The frameworks that ignore offers. An entry survives a reconnection.
         answered: The frameworks that have ever responded to an offer from this leader.
         launching: The launches that the log has not decided yet.
+        killed_launches: Those among them after which a kill has been proposed.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         paused_accepts: The ids of those that only wait for a later event loop iteration.
         accepted: The tasks of queued launches, and whether each should be killed instead.
@@ -80,6 +81,7 @@ class Frameworks(LeaderContext):
     backoffs: dict[FrameworkId, OfferBackoff] = field(default_factory=dict)
     answered: set[FrameworkId] = field(default_factory=set)
     launching: dict[TaskKey, LaunchTask | LaunchGroup] = field(default_factory=dict)
+    killed_launches: set[TaskKey] = field(default_factory=set)
     accepts: dict[int, Accept] = field(default_factory=dict)
     paused_accepts: deque[int] = field(default_factory=deque)
     accepted: dict[TaskKey, bool] = field(default_factory=dict)

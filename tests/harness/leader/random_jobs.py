@@ -86,10 +86,10 @@ DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment", "proven
 OF_TEAMS: Final = ("shared",)
 """These fields have no effect on a cluster without users."""
 NOT_DRAWN: Final = (
-    *("replace", "notify", "notify_on"),
+    *("replace", "notify", "notify_on", "inherited_env"),
     *("begin", "every_agent", "nodes", "ntasks", "uses", "exclusive"),
 )
-"""The first three do not affect placement. The oracles do not model the others, which have their
+"""The first four do not affect placement. The oracles do not model the others, which have their
 own tests."""
 _WITH_ENVIRONMENT: Final = {
     "uris": [ENVIRONMENT_URI],

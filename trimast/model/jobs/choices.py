@@ -29,7 +29,7 @@ STOPPED_UPLOAD_MS: Final = 10_000
 """The time for the upload of a task that was stopped, since somebody waits for its resources."""
 KILL_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
 LOOPBACK_VARIABLE: Final = "TRIMAST_OWN_LOOPBACK"
-"""Asks an agent to give a task a loopback of its own. Agents of 2.1 would refuse a new field."""
+"""Asks an agent to give a task a loopback of its own. Older agents would refuse a new field."""
 ENVIRONMENT_ARCHIVE: Final = ".trimast-environment.tar"
 """The `output_file` of the URI that holds the pins and wheels of a job's Python environment."""
 BUILD_LOG: Final = "environment-build.log"

@@ -22,7 +22,6 @@ from trimast.master.leader.takeover import take_over
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources
-from trimast.model.status_update import StatusReason
 from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -127,20 +126,18 @@ def test_invalid_executors_are_refused(info: ExecutorInfo, message: str) -> None
     assert fault.startswith(message)
 
 
-def test_a_launch_is_dropped_if_its_executor_has_just_exited() -> None:
+@pytest.mark.parametrize("task_ids", [[SECOND], [SECOND, TaskId("third")]])
+def test_a_launch_runs_although_the_last_task_of_its_executor_has_just_ended(task_ids) -> None:
     cluster = a_cluster_with_agent_and_framework()
     launch(cluster, by_executor())
     offer = cluster.next_offer()
     cluster.holds_log = True
     finish_task(cluster, TASK)
-    cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), (by_executor(SECOND),), 0))
-    found = {u.task_id: u for u in updates_in(cluster.release_log())}
-    dropped = found[SECOND]
-    assert (dropped.state, dropped.reason) == (
-        TaskState.DROPPED,
-        StatusReason.EXECUTOR_TERMINATED,
-    )
-    assert used(cluster) == cpus(0)
+    tasks = tuple(by_executor(task_id) for task_id in task_ids)
+    cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), tasks, 0))
+    assert {update.task_id for update in updates_in(cluster.release_log())} == {TASK}
+    assert all(TaskKey(FRAMEWORK, task_id) in cluster.registry.tasks for task_id in task_ids)
+    assert used(cluster) == 2 * (tasks[0].resources.times(len(tasks)) + INFO.resources,)
 
 
 def test_groups_that_share_an_executor_can_fill_an_agent() -> None:

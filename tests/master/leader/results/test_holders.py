@@ -226,9 +226,9 @@ def test_the_run_of_a_cron_job_gets_a_copy(cluster):
 def test_only_the_last_failed_attempt_gets_a_copy(cluster):
     cluster.join("a2")
     cluster.submit(retries=1, constraints=ON_A1)
-    cluster.end("job.0.0", state=TaskState.FAILED)
+    cluster.end("job.0.0", state=TaskState.FAILED, exit_code=1)
     assert not cluster.copy()
-    cluster.end("job.0.1", state=TaskState.FAILED)
+    cluster.end("job.0.1", state=TaskState.FAILED, exit_code=1)
     assert cluster.state() == "running"
     assert [result.attempt for order in cluster.copy() for result in order.results] == [1]
     assert cluster.state() == "failed"

@@ -23,7 +23,7 @@ def test_a_failover_costs_nothing(served: ServedCluster, monkeypatch: pytest.Mon
     served.core.submit(calls=3)
     served.finish("job.0.0", **files({0: "a", 1: "b"}, {2: "c"}))
 
-    def fail_once(*_: object) -> None:
+    def fail_once(*_: object, **_options: object) -> None:
         monkeypatch.delattr(served.client, "locations")
         raise NoLeader("no master leads")
 
