@@ -39,7 +39,6 @@ from trimast.agent.launcher.proc_stat import (
     stat_of,
 )
 from trimast.agent.launcher.processes import process_facts
-from trimast.agent.launcher.trampoline import is_trampoline
 from trimast.agent.launcher.unix_sockets import receive_files
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import close_other_files, pidfd_open
@@ -149,8 +148,6 @@ def _find_task_pid(pid: int) -> int:
 
     If the task has its own pid namespace or a terminal, the launcher's child only waits for it.
     """
-    if is_trampoline(pid):
-        raise OSError(errno.EAGAIN, "the task is still starting its program")
     if not _is_launcher_fork(pid):
         return pid
     if _namespace(pid, "pid_for_children") != _namespace(pid, "pid"):

@@ -1,11 +1,10 @@
-"""Starts tasks by fork, if they need a terminal, a relay, rlimits, or a network or pid namespace.
+"""Forks the process of each task, and prepares it for its program.
 
 No task runs before its pid is recorded. Each child waits at a gate, a pipe shared by the whole
 batch. The launcher records the pids and only then opens the gate. If it dies before that, the gate
 closes and the children exit without running their programs.
 
 Forking copies the launcher, so the launcher must stay small and have no other threads.
-All other tasks are started by `spawn.py`, which is far cheaper, if its trampoline can run.
 """
 
 import contextlib
@@ -29,7 +28,6 @@ from trimast.agent.launcher.restrictions import (
     limit_rss,
 )
 from trimast.agent.launcher.terminal import run_in_terminal
-from trimast.agent.launcher.trampoline import NOT_STARTED, SIGNAL_IGNORED
 from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
 from trimast.model.jobs.start_error import StartError
 from trimast.process.system_calls import close_other_files
@@ -37,6 +35,11 @@ from trimast.process.user_paths import open_task_file
 
 BATCH_MAX: Final = 64
 """How many tasks are forked before the gate opens."""
+NOT_STARTED: Final = signal.SIGSTKFLT
+"""Ends a process that has not become its task. Linux never sends it, whereas programs use every
+exit code."""
+SIGNAL_IGNORED: Final = 127
+"""The exit code if that signal has no effect, as in the first process of a pid namespace."""
 UMASK: Final = 0o022
 OOM_SCORE_ADJ: Final = "/proc/self/oom_score_adj"
 RELAY_NAME: Final = "trimast-relay"

@@ -1,6 +1,6 @@
 """Drops the privileges and limits the resources of a task's process before its program starts.
 
-Nearly all of this happens in the new process while it is still root; see `fork.py` and `spawn.py`.
+Nearly all of this happens in the new process while it is still root; see `fork.py`.
 """
 
 import contextlib

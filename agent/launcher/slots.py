@@ -1,6 +1,6 @@
 """Passes the cgroup of a task on to the next task of its user.
 
-Creating and removing a cgroup and a /dev/shm takes the kernel as long as running a short program.
+Creating and removing a cgroup takes the kernel as long as running a short program.
 They are reused only after a successful task that left nothing behind. See
 docs/decisions/0008-a-cgroup-a-task.md.
 """
@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from trimast.agent.launcher.cgroups.interface import Bounds, Device
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import Restrictions, StartTask, User
-from trimast.agent.launcher.mount_namespaces import MountNamespaces
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.value import Value
@@ -49,15 +48,11 @@ class _Slot(Struct):
 class Slots:
     """The reusable slots. Only tasks of jobs and prefetched ones get one."""
 
-    def __init__(self, cgroups: TaskCgroups, namespaces: MountNamespaces) -> None:
+    def __init__(self, cgroups: TaskCgroups) -> None:
         self._cgroups = cgroups
-        self._namespaces = namespaces
         self._used: dict[LaunchId, _Slot] = {}
         self._free: list[tuple[float, _Slot]] = []
         """The free slots with the time of their removal, earliest first."""
-
-    def __contains__(self, launch: LaunchId) -> bool:
-        return launch in self._used
 
     @property
     def due_s(self) -> float | None:
@@ -105,9 +100,7 @@ class Slots:
 
     def give_up(self, launch: LaunchId) -> None:
         """Prevent the reuse of a launch's slot, which is then removed with the task."""
-        slot = self._used.pop(launch, None)
-        if slot is not None:
-            self._namespaces.release(slot.cgroup)
+        self._used.pop(launch, None)
 
     def remove_free(self, now_s: float) -> None:
         """Remove the slots that no task has reused in time."""
@@ -129,5 +122,4 @@ class Slots:
         return None
 
     def _remove(self, slot: _Slot) -> None:
-        self._namespaces.release(slot.cgroup)
         self._cgroups.remove_empty(slot.cgroup)

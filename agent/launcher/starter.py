@@ -2,7 +2,7 @@
 
 import os
 
-from trimast.agent.launcher.fork import Forker, is_protected_from_oom
+from trimast.agent.launcher.fork import Forker
 from trimast.agent.launcher.journal import Journal, started_record
 from trimast.agent.launcher.launch import Launch, StartFailure
 from trimast.agent.launcher.log import log
@@ -12,12 +12,11 @@ from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.agent.launcher.own_networks import OwnNetworks
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.slots import Slots
-from trimast.agent.launcher.spawn import Plan, Spawner
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 
 
 class Starter:
-    """Starts tasks through the trampoline, or else by fork.
+    """Provides the cgroup and the network of each task, and forks its process.
 
     Attributes:
         slots: The reusable slots of the tasks that it has started.
@@ -30,16 +29,11 @@ class Starter:
         self._namespaces = MountNamespaces()
         self.can_mount = self._namespaces.can_mount
         self.can_mount_sandbox = self.can_mount and _create_mount_point()
-        self.slots = Slots(cgroups, self._namespaces)
+        self.slots = Slots(cgroups)
         self.networks = OwnNetworks()
         self._forker = Forker(
             boot_id(), cgroups.enter, self._namespaces.choose_mounts, self.networks.find
         )
-        self._spawner: Spawner | None = None
-        try:
-            self._spawner = Spawner(journal.directory, boot_id(), self._forker.limits)
-        except OSError as error:
-            log("tasks_are_forked", reason=str(error))
 
     def start_all(self, orders: list[StartTask]) -> list[Launch]:
         """Return a launch for each order, in phase FAILED if no process was started.
@@ -47,7 +41,6 @@ class Starter:
         Raises:
             OSError: The journal cannot be written.
         """
-        is_protected = is_protected_from_oom()
         launches: list[Launch] = []
         to_fork: list[StartTask] = []
         for order in orders:
@@ -57,34 +50,8 @@ class Starter:
                 failure = StartFailure.from_error(error, "its cgroup cannot be created: ")
                 launches.append(_failed_launch(order, failure))
                 continue
-            if plan := self._plan(order, is_protected=is_protected):
-                launches.append(self._spawn(order, plan))
-            else:
-                to_fork.append(order)
+            to_fork.append(order)
         return launches + self._fork_all(to_fork)
-
-    def _plan(self, order: StartTask, *, is_protected: bool) -> Plan | None:
-        if (
-            self._spawner is None
-            or order.stdin
-            or order.loopback
-            or not self._namespaces.can_prepare(order)
-        ):
-            return None
-        entries = self._cgroups.list_entries(order.cgroup)
-        return self._spawner.plan(order, entries, resets_oom_score=is_protected)
-
-    def _spawn(self, order: StartTask, plan: Plan) -> Launch:
-        assert self._spawner is not None
-        try:
-            with self._namespaces.prepare(order, has_slot=order.launch in self.slots) as mounts:
-                launch = self._spawner.spawn(order, plan, mounts)
-        except (OSError, ValueError) as error:
-            return self._give_up(order, error)
-        # The steps follow only after this: no task runs whose pid is not recorded.
-        self._journal.append([started_record(launch)])
-        self._spawner.release(launch, plan)
-        return launch
 
     def _fork_all(self, orders: list[StartTask]) -> list[Launch]:
         if not orders:

@@ -17,6 +17,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds
+from trimast.agent.launcher.fork import NOT_STARTED
 from trimast.agent.launcher.journal import (
     Journal,
     LaunchForgotten,
@@ -48,7 +49,6 @@ from trimast.agent.launcher.processes import (
 from trimast.agent.launcher.starter import Starter
 from trimast.agent.launcher.stop import Stop
 from trimast.agent.launcher.task_cgroups import TaskCgroups
-from trimast.agent.launcher.trampoline import NOT_STARTED
 from trimast.model.ids import LaunchId
 
 LINGER_POLL_S: Final = 0.02

@@ -24,8 +24,7 @@ REVIEWED: Final = {
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
-        launcher/mount_namespaces launcher/task_cgroups launcher/unix_sockets
-        launcher/spawn:__init__ launcher/trampoline:is_trampoline
+        launcher/task_cgroups launcher/unix_sockets
         launcher/stop:_read_program launcher/fork:_name_process launcher/starter:_create_mount_point
         results/syncfs runtime/task_ports runtime/launcher_upgrade:_read_command_line
         runtime/podman/security_modules:stacks_profiles runtime/gpu_drivers:_count_pci_devices

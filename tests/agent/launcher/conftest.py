@@ -15,8 +15,8 @@ from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.rig import Rig
 
 
-def run_launcher(directory: Path, root: str = "", *, has_trampoline: bool = True) -> Iterator[Rig]:
-    rig = Rig(directory, root=root, has_trampoline=has_trampoline)
+def run_launcher(directory: Path, root: str = "") -> Iterator[Rig]:
+    rig = Rig(directory, root=root)
     rig.connect()
     yield rig
     rig.close()
@@ -63,25 +63,6 @@ def shared_rig(package_rig: Rig, tmp_path: Path) -> Iterator[Rig]:
 def shared_held(package_held: Rig, tmp_path: Path) -> Iterator[Rig]:
     """Like `held`, but earlier tests may have used the launcher."""
     yield from borrow_launcher(package_held, tmp_path)
-
-
-@pytest.fixture(scope="package")
-def package_forking(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
-    directory = tmp_path_factory.mktemp("forking")
-    yield from run_launcher(directory, cgroup_root(directory), has_trampoline=False)
-
-
-@pytest.fixture
-def shared_forking(package_forking: Rig, tmp_path: Path) -> Iterator[Rig]:
-    """Like `shared_held`, but the launcher forks all tasks."""
-    yield from borrow_launcher(package_forking, tmp_path)
-
-
-@pytest.fixture(params=["shared_held", "shared_forking"])
-def either(request: pytest.FixtureRequest) -> Rig:
-    """Both ways to start a task."""
-    rig: Rig = request.getfixturevalue(request.param)
-    return rig
 
 
 @pytest.fixture

@@ -11,30 +11,30 @@ from trimast.agent.launcher import fork
 
 
 @pytest.mark.parametrize("program", ["/no/such/program", "no-such-program"])
-def test_a_failed_start_is_reported(either: Rig, program: str) -> None:
-    either.start("t", "", program=program)
-    failed = either.next()
+def test_a_failed_start_is_reported(shared_held: Rig, program: str) -> None:
+    shared_held.start("t", "", program=program)
+    failed = shared_held.next()
     assert (failed["phase"], failed["launch"]) == ("failed", "t")
     assert f"No such file or directory: '{program}'" in failed["reason"]
 
 
-def test_a_task_has_default_limits_and_signals(either: Rig) -> None:
-    either.start("t", "ulimit -n; trap; grep SigIgn /proc/$$/status")
-    either.next()
-    either.next()
-    limit, ignored = (either.boxes / "t.stdout").read_text().splitlines()
+def test_a_task_has_default_limits_and_signals(shared_held: Rig) -> None:
+    shared_held.start("t", "ulimit -n; trap; grep SigIgn /proc/$$/status")
+    shared_held.next()
+    shared_held.next()
+    limit, ignored = (shared_held.boxes / "t.stdout").read_text().splitlines()
     assert int(limit) == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     # The C library reserves two signals, and the test runner may ignore them.
     settable = sum(1 << (number - 1) for number in signal.valid_signals())
     assert int(ignored.split()[1], 16) & settable == 0
 
 
-def test_a_task_has_three_files_open(either: Rig) -> None:
-    either.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
-    either.next()
-    either.next()
+def test_a_task_has_three_files_open(shared_held: Rig) -> None:
+    shared_held.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
+    shared_held.next()
+    shared_held.next()
     # And the directory that is being listed.
-    assert (either.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
+    assert (shared_held.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
 
 
 @pytest.mark.parametrize(("inherited", "own"), [("-900", "0"), ("0\n", "0\n"), ("300", "300")])

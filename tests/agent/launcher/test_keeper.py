@@ -8,9 +8,9 @@ import pytest
 
 from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.rig import Rig, await_that, is_alive, kept_rig
+from trimast.agent.launcher.fork import NOT_STARTED
 from trimast.agent.launcher.orphans import ORPHANS
 from trimast.agent.launcher.proc_stat import PARENT, stat_of
-from trimast.agent.launcher.trampoline import NOT_STARTED
 
 PRIVATE_KIB_MAX = 6 * 1024
 UNTIL_GO = "until test -e go; do sleep 0.01; done; "

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.harness.launcher.reports import next_exit
-from tests.harness.launcher.rig import NEEDS_FORK, Rig
+from tests.harness.launcher.rig import OWN_NETWORK, Rig
 
-WAYS = pytest.mark.parametrize("box", [{}, NEEDS_FORK], ids=["spawned", "forked"])
+WAYS = pytest.mark.parametrize("box", [{}, OWN_NETWORK], ids=["plain", "own network"])
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
 
 

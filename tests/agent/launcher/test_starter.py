@@ -13,7 +13,7 @@ from tests.harness.launcher.cgroup_root import cgroup_root, find_cgroup_files
 from tests.harness.launcher.reports import output, report
 from tests.harness.launcher.rig import (
     BOUNDS,
-    NEEDS_FORK,
+    OWN_NETWORK,
     Plain,
     Rig,
     await_that,
@@ -65,7 +65,7 @@ def go(rig: Rig, until: str, phase: str = "ended") -> Plain:
     return report(rig, until, phase)
 
 
-@pytest.mark.parametrize("more", [{}, NEEDS_FORK], ids=["spawned", "forked"])
+@pytest.mark.parametrize("more", [{}, OWN_NETWORK], ids=["plain", "own network"])
 def test_prefetched_tasks_share_a_cgroup(line: Rig, more: Plain) -> None:
     prefetch(line, WHERE, WHERE, WHERE, restrictions=USUAL | more)
     go(line, until="c")
@@ -181,19 +181,8 @@ def test_an_old_cgroup_is_not_passed_on(line: Rig) -> None:
     assert output(line, "b") == "g-b"
 
 
-def test_shared_memory_is_passed_on_only_while_it_is_empty(line: Rig) -> None:
-    files = Path(f"/proc/{line.process.pid}/fd")
-    before = len(list(files.iterdir()))
-    prefetch(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm; touch /dev/shm/x", "ls /dev/shm")
-    go(line, until="c")
-    assert (output(line, "b"), output(line, "c")) == ("1770", "")
-    line.say(type="ListTasks")  # This removes the free slots.
-    await_that(lambda: groups_of(line) == [])
-    assert len(list(files.iterdir())) == before - 1  # That of the first task.
-
-
-def test_tasks_that_can_mount_do_not_pass_on_their_mounts(line: Rig) -> None:
-    prefetch(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm", restrictions={})
+def test_no_task_passes_on_its_mounts(line: Rig) -> None:
+    prefetch(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm")
     go(line, until="b")
     assert output(line, "b") == "1777"
 

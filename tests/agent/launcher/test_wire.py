@@ -46,6 +46,7 @@ MESSAGES: list[Message] = [
     msg.WatchTask(LAUNCH, 7, 8, "boot", "/box", "g"),
     msg.SignalTask(LAUNCH, 15, "by_order"),
     msg.PauseTask(LAUNCH, True),
+    msg.HoldStill(LAUNCH, is_still=True),
     msg.RenewLease(120.5, (LAUNCH,)),
     replace(START, lease=msg.Lease(120.5, "/pid", 121.0, 2.5, True)),
     msg.ResizeTask(LAUNCH, BOUNDS),

@@ -3,12 +3,11 @@
 import sys
 from pathlib import Path
 
-from trimast.agent.launcher import fork, spawn
+from trimast.agent.launcher import fork
 from trimast.agent.launcher.__main__ import main
 
 if __name__ == "__main__":
     score = Path(sys.argv[1]).parents[1] / "score"
     score.write_text("0")
     vars(fork)["OOM_SCORE_ADJ"] = str(score)
-    vars(spawn)["OOM_SCORE_ADJ"] = str(score)
     sys.exit(main(*sys.argv[1:]))

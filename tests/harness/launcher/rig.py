@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec.structs import asdict, fields
 
-from trimast.agent.launcher import messages, trampoline
+from trimast.agent.launcher import messages
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.journal import RECORDS, Record
 from trimast.agent.launcher.journal_format import read_frames
@@ -68,9 +68,6 @@ def report_fields(report: messages.Report) -> Plain:
 class Rig:
     """A launcher in a directory with a long name, and a connection to it.
 
-    Args:
-        has_trampoline: False for a launcher that forks all tasks.
-
     Attributes:
         processes: The processes that the rig has started, which are launchers or their keepers.
         launcher: The pid of the launcher that sent the latest greeting.
@@ -83,17 +80,11 @@ class Rig:
         root: str = "",
         module: str = "trimast.agent.launcher",
         through: Sequence[str] = (),
-        *,
-        has_trampoline: bool = True,
     ) -> None:
         self.module = module
         self.through = list(through)
         self.directory = tmp_path / ("long" * 40) / "launcher"
         self.directory.parent.mkdir(exist_ok=True)
-        if not has_trampoline:
-            (self.directory / trampoline.NAME).mkdir(
-                parents=True
-            )  # The file cannot be written then.
         self.boxes = tmp_path
         self.idle_s = idle_s
         self.root = root
@@ -290,5 +281,5 @@ def is_alive(pid: int) -> bool:
     return facts is not None and not facts.is_gone
 
 
-NEEDS_FORK = {"namespaces": ["net"]}
-"""A restriction that the trampoline cannot apply. Only root can."""
+OWN_NETWORK = {"namespaces": ["net"]}
+"""A restriction that only root can apply."""
