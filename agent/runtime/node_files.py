@@ -3,6 +3,7 @@
 The first node is the peer of all others. Each node knows its own files by their inodes and change
 times, which no program can preserve, and remembers for each peer what has changed since the two
 last agreed. All functions block. Files are read and written with the rights of the task's user.
+A placeholder is never opened for reading, since that would fail its task.
 """
 
 import errno
@@ -19,6 +20,7 @@ from typing import Final
 from msgspec import Struct, msgpack
 
 from trimast.agent.sandbox.contents import CACHE, TMP, Contents, FileKind, wait_for_next_tick
+from trimast.model.jobs.placeholder_files import is_placeholder
 from trimast.model.jobs.sandbox_paths import is_output_name
 from trimast.process.durable_files import write_all
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, walk_tree
@@ -220,16 +222,19 @@ class NodeFiles:
     def _read(self, path: str, version: _Version, base: _Version | None) -> Iterator[_Change]:
         is_new_inode = base is None or base.inode != version.inode
         change = _Change(os.fsencode(path), version.mode, is_new_inode=is_new_inode)
-        if stat.S_ISLNK(version.mode):
-            with self.open_parent(path) as (parent, name):
-                change.data = os.fsencode(os.readlink(name, dir_fd=parent))
-        if not stat.S_ISREG(version.mode):
-            yield change
-            return
         with ExitStack() as stack:
-            file = _closing(stack, self.open(path, os.O_RDONLY))
-            info = os.fstat(file)
+            file = None
+            with self.open_parent(path) as (parent, name):
+                info = os.lstat(name, dir_fd=parent)
+                if stat.S_ISLNK(version.mode):
+                    change.data = os.fsencode(os.readlink(name, dir_fd=parent))
+                elif stat.S_ISREG(version.mode) and not is_placeholder(info):
+                    file = _closing(stack, open_beneath(parent, name, os.O_RDONLY))
+                    info = os.fstat(file)
             change.mtime_ns = info.st_mtime_ns
+            if file is None:
+                yield change
+                return
             checksum = 0
             # The size at the opening ends the transfer of a file that keeps growing.
             for offset in range(0, info.st_size or 1, BLOCK_BYTES):
@@ -360,15 +365,17 @@ class Receiver:
         """Return why the changes of both nodes to a path conflict, or None if they agree."""
         own = self._files.versions.get(path)
         name = os.path.basename(path)
+        staged = os.path.basename(self._staged)
         if own is None or not change.mode:
             return None if own is None and not change.mode else _describe_removal(path)
         is_equal = stat.S_IFMT(own.mode) == stat.S_IFMT(change.mode)
         if is_equal and stat.S_ISLNK(own.mode):
             is_equal = os.fsencode(os.readlink(name, dir_fd=parent)) == change.data
-        if is_equal and stat.S_ISREG(own.mode):
+        if is_equal and _has_placeholder(parent, name):
+            is_equal = _has_placeholder(state, staged)
+        elif is_equal and stat.S_ISREG(own.mode):
             with ExitStack() as stack:
                 file = _closing(stack, open_beneath(parent, name, os.O_RDONLY))
-                staged = os.path.basename(self._staged)
                 other = _closing(stack, open_beneath(state, staged, os.O_RDONLY))
                 # In a shared directory, the file would have the additions of both.
                 is_equal = _are_equal(file, other) and not _has_only_grown(file, own, base)
@@ -402,7 +409,10 @@ class Receiver:
                 self._read_only.append((path, change.mode))
         elif kind == stat.S_IFREG:
             keeps_inode = own_kind == kind and not change.is_new_inode
-            if not (keeps_inode and _write_into(parent, name, state, staged, change)):
+            if keeps_inode and _has_placeholder(parent, name) and _has_placeholder(state, staged):
+                # To write to it would end the launcher's watch.
+                os.chmod(name, change.mode & _PERMISSIONS, dir_fd=parent)
+            elif not (keeps_inode and _write_into(parent, name, state, staged, change)):
                 os.rename(staged, name, src_dir_fd=state, dst_dir_fd=parent)
         self._record(path, parent, name)
 
@@ -424,6 +434,10 @@ def _find_stamp(parent: int, name: str) -> tuple[int, int, int, int] | None:
         return _stamp_of(os.lstat(name, dir_fd=parent))
     except FileNotFoundError:
         return None
+
+
+def _has_placeholder(parent: int, name: str) -> bool:
+    return is_placeholder(os.lstat(name, dir_fd=parent))
 
 
 def _describe_removal(path: str) -> str:
@@ -463,6 +477,7 @@ def _write_into(parent: int, name: str, state: int, staged: str, change: _Change
             raise
         if os.fstat(target).st_nlink > 1:
             return False  # On the other node, its other names are separate files.
+        os.utime(target)  # A write to the placeholder of a database would count as a read.
         source = _closing(stack, open_beneath(state, staged, os.O_RDONLY))
         while block := os.read(source, BLOCK_BYTES):
             write_all(target, block)

@@ -18,6 +18,7 @@ from trimast.agent.sandbox.contents import TMP, Contents, FileKind, read_carried
 from trimast.agent.sandbox.log_rotation import dropped_bytes
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
+from trimast.model.jobs.placeholder_files import is_placeholder
 from trimast.model.jobs.sandbox_paths import is_output_name, is_within
 from trimast.output.protocol import STREAMS, WHOLE, FileRange
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, walk_tree
@@ -177,10 +178,14 @@ def _has_rotated(root: int, name: str, file: int) -> bool:
 def _open_or_read_link(root: int, path: str) -> int | str | None:
     """Return a descriptor, the target of a symlink, or None if there is no such file.
 
+    A placeholder counts as absent, since to open it would fail its task.
+
     Raises:
         OSError: The file cannot be read, or one of its parents is a symlink.
     """
     try:
+        if is_placeholder(_stat_beneath(root, path)):
+            return None
         return open_beneath(root, path, os.O_RDONLY)
     except OSError as error:
         if error.errno in _NOT_A_FILE:
@@ -193,6 +198,14 @@ def _open_or_read_link(root: int, path: str) -> int | str | None:
         return os.readlink(name, dir_fd=directory)
     finally:
         os.close(directory)
+
+
+def _stat_beneath(root: int, path: str) -> os.stat_result:
+    file = open_beneath(root, path, os.O_PATH)
+    try:
+        return os.fstat(file)
+    finally:
+        os.close(file)
 
 
 def _contents(file: int, path: str, begin: int, end: int) -> Iterator[bytes]:

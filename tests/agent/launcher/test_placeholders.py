@@ -6,6 +6,7 @@ import os
 import shlex
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,8 +20,10 @@ from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.placeholders import PlaceholderWatch
 from trimast.agent.packs.files import SandboxPath, open_file
 from trimast.agent.packs.reader import Run
-from trimast.agent.sandbox.contents import Contents, FileKind
+from trimast.agent.runtime.node_files import STATE, NodeFiles, Receiver
+from trimast.agent.sandbox.contents import Contents, FileKind, record_input
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.placeholders import create_placeholders
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.jobs.sandbox_paths import PLACEHOLDER_LIST
@@ -129,9 +132,50 @@ def test_a_placeholder_is_no_result_and_the_agent_never_opens_it(
     run = Run(KEY, 0, 0, 7, SandboxRecord(KEY, 7, sandbox, ""))
     with pytest.raises(OSError, match="placeholder"):
         open_file(create_reader(Sandboxes(sandbox)), SandboxPath(run, "d/a"))
+    assert list(read_results(sandbox, "d/a", threading.Lock())) == []
     assert judge(watch, sandbox, "mv d old; echo 1 > old/b") is None
     kinds = [Contents(()).kind_of(path, (sandbox / path).stat()) for path in ("old/a", "old/b")]
     assert kinds == [FileKind.INPUT, FileKind.RESULT]
+
+
+@pytest.mark.parametrize(
+    ("script", "peer_script"),
+    [
+        ("chmod -R g+w .", "true"),
+        ("chmod -R g+w .", "chmod -R g+w ."),
+        ("mv d old", "true"),
+        ("mv d old", "mv d old"),
+        ("ln d/a c", "true"),
+        ("touch a.db; echo 1 > a.db", "true"),
+    ],
+)
+def test_nodes_exchange_files_without_reading_placeholders(
+    watch: PlaceholderWatch, sandbox: Path, tmp_path: Path, script: str, peer_script: str
+) -> None:
+    peer = tmp_path / "0"
+    create(peer, KINDS)
+    nodes = [NodeFiles(peer, [1], []), NodeFiles(sandbox, [0], [])]
+    for number, path in enumerate((peer, sandbox)):
+        (path / STATE).mkdir()
+        record_input(path)
+        nodes[number].begin(is_first=not number)
+        watch.begin(launch_id(path.name), str(path))
+    subprocess.run(["bash", "-ec", script], cwd=sandbox, check=True)
+    subprocess.run(["bash", "-ec", peer_script], cwd=peer, check=True)
+    for source, target in ((1, 0), (0, 1)):
+        nodes[source].scan()
+        receiver = Receiver(nodes[target], source)
+        receiver.feed(b"".join(nodes[source].pack(target)))
+        receiver.finish()
+    assert list(watch.read_events()) == []
+    assert describe_files(peer) == describe_files(sandbox)
+    (peer / "app").read_bytes()
+    assert [read.path for _, read in watch.read_events()] == ["app"]
+
+
+def describe_files(root: Path) -> dict[Path, tuple[int, int]]:
+    files = (path for path in root.rglob("*") if path.is_file())
+    return {path.relative_to(root): (path.stat().st_mode, path.stat().st_size) for path in files}
 
 
 def test_a_placeholder_replaces_nothing_and_follows_no_link(sandbox: Path, tmp_path: Path) -> None:
