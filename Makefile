@@ -157,6 +157,13 @@ LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishe
 	tests/unpack_packages.sh $(@D) unstable promtool victoria-metrics
 	@touch $@
 
+# The agent refuses the pasta of Debian 12. That of Debian 13 needs its own C library.
+.venv/bin/pasta: | .venv/ready
+	-tests/unpack_packages.sh .venv/passt trixie passt libc6 && \
+		libraries=$$(dirname $(CURDIR)/.venv/passt/usr/lib/*/libc.so.6) && \
+		printf '#!/bin/sh\nexec %s --library-path %s %s "$$@"\n' \
+			$$libraries/ld-linux*.so.? $$libraries $(CURDIR)/.venv/passt/usr/bin/pasta >$@ && chmod 755 $@
+
 .venv/traefik: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
@@ -174,6 +181,7 @@ require_npm = if [ "$$(id -u)" = 0 ]; then $(call install_tools,npm,npm); fi; \
 	command -v npm >/dev/null || { echo "npm is missing. Install it as root (apt-get install npm), then run make again."; exit 1; }
 test-tools:
 	@$(call install_tools,$(TEST_TOOLS),$(TEST_PACKAGES))
+	@$(MAKE) --silent --no-print-directory .venv/bin/pasta
 
 demo: .venv/installed
 	$(BIN)/trimast demo

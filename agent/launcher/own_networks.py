@@ -4,12 +4,14 @@
 when the holder's stdin closes. The launcher and the task's relay keep that pipe open, so the
 network outlives the launcher, but never both.
 
-As a program, this tries the `pasta` command in its arguments, and fails with the reason.
+As a program, this tries the `pasta` command in its arguments, and fails with the reason. That
+command must lead `GATEWAY` to the machine's loopback.
 """
 
 import os
 import select
 import signal
+import socket
 import stat
 import sys
 import time
@@ -27,6 +29,8 @@ from trimast.process.system_calls import close_other_files, memfd_create
 
 IDLE_MAX_S: Final = 5.0
 START_MAX_S: Final = 30
+GATEWAY: Final = "169.254.7.1"
+_RESPONSE_MAX_S: Final = 10
 _HOLDER: Final = ("/bin/sh", "-c", "echo; read line")
 _NOBODY: Final = 65534
 _TUN: Final = "/dev/net/tun"
@@ -185,17 +189,49 @@ def _run_pasta(
 
 
 def _try_network(command: tuple[str, ...]) -> str | None:
-    """Return why a user without privileges gets no network, or None."""
+    """Return why a user without privileges gets no sound network and the remedy, or None."""
     try:
         network = _start_network(_complete_command(command, _NOBODY, _NOBODY), _NOBODY, _NOBODY)
         try:
-            network.join()
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                network.join()
+                is_sound = _can_half_close(listener)
         finally:
             network.close()
             os.waitpid(network.pid, 0)
     except OSError as error:
-        return str(error)
+        return f"{error}; pasta needs user namespaces and /dev/net/tun"
+    if not is_sound:
+        return (
+            "pasta corrupts half-closed connections; install passt of May 2025 or later,"
+            " and restart the agent"
+        )
     return None
+
+
+def _can_half_close(listener: socket.socket) -> bool:
+    """Return whether a client that has finished sending gets the exact response. Raises OSError.
+
+    The `pasta` of Debian 12 then repeats bytes, and loses the end of the stream. Its version does
+    not tell, since that build prints none, and distributions backport fixes.
+    """
+    listener.settimeout(_RESPONSE_MAX_S)
+    address = (GATEWAY, listener.getsockname()[1])
+    with socket.create_connection(address, _RESPONSE_MAX_S) as client:
+        server, _ = listener.accept()
+        with server, suppress(TimeoutError):
+            server.settimeout(_RESPONSE_MAX_S)
+            client.sendall(b"?")
+            server.recv(1)
+            client.shutdown(socket.SHUT_WR)
+            server.recv(1)
+            for byte in (b"a", b"b", b"c"):
+                server.sendall(byte)
+                if client.recv(2) != byte:
+                    return False
+            server.close()
+            return not client.recv(1)
+    return False
 
 
 if __name__ == "__main__":

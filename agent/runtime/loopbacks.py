@@ -14,6 +14,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from trimast.agent.launcher.messages import Loopback
+from trimast.agent.launcher.own_networks import GATEWAY
 from trimast.model.addresses import is_loopback
 from trimast.process.modules import isolated_module_command
 
@@ -21,8 +22,8 @@ TASK_ADDRESS: Final = "169.254.7.2"
 _RESOLVER: Final = "169.254.7.3"
 """`pasta` passes the queries for this address to the machine's first resolver."""
 _OPTIONS: Final = (
-    *("--foreground", "--quiet", "--config-net", "--no-map-gw", "--dns-forward", _RESOLVER),
-    *("-a", TASK_ADDRESS, "-n", "24", "-g", "169.254.7.1"),
+    *("--foreground", "--quiet", "--config-net", "--dns-forward", _RESOLVER),
+    *("-a", TASK_ADDRESS, "-n", "24", "-g", GATEWAY),
     *("-t", "none", "-u", "none", "-U", "none"),
 )
 _IPV6: Final = ("-a", "fd69:7::2", "-g", "fe80::1")
@@ -62,12 +63,12 @@ class Loopbacks:
             self.problem = "install the package passt, and restart the agent"
             return
         command = (program, *_OPTIONS, *_describe_interface(address))
-        if error := _probe((*command, "-T", "none")):
-            self.problem = f"{error}; pasta needs user namespaces and /dev/net/tun"
+        self.problem = _probe((*command, "-T", "none"))
+        if self.problem:
             return
         shutil.rmtree(self._directory, ignore_errors=True)
         self._directory.mkdir()
-        self._command = command
+        self._command = (*command, "--no-map-gw")
 
     def order(self, variables: Mapping[str, str]) -> Loopback | None:
         """Return the network for a task with these variables, or None. Raises OSError."""
@@ -115,7 +116,7 @@ def _describe_interface(address: str) -> tuple[str, ...]:
 
 
 def _probe(command: tuple[str, ...]) -> str:
-    """Return why this command creates no network, or ""."""
+    """Return why this command creates no sound network, or ""."""
     probe = [*isolated_module_command("trimast.agent.launcher.own_networks"), *command]
     try:
         done = subprocess.run(probe, capture_output=True, timeout=_PROBE_MAX_S, check=False)
@@ -123,7 +124,7 @@ def _probe(command: tuple[str, ...]) -> str:
         return "pasta does not respond"
     if not done.returncode:
         return ""
-    return done.stderr.decode(errors="replace").strip()[-200:] or "pasta has failed"
+    return done.stderr.decode(errors="replace").strip()[-250:] or "pasta has failed"
 
 
 def _list_proxy_ports(variables: Mapping[str, str]) -> set[int]:

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ from tests.harness.launcher.own_network import ADDRESS, ADDRESS6, enter_machine,
 from tests.harness.launcher.reports import next_exit
 from tests.harness.launcher.rig import Rig, await_that, is_alive
 from trimast.agent.launcher.messages import Loopback, Streams
+from trimast.agent.launcher.own_networks import GATEWAY
 from trimast.agent.launcher.processes import list_tree
 from trimast.agent.runtime.loopbacks import TASK_ADDRESS, Loopbacks
 
@@ -71,7 +73,7 @@ def connect(host: str, port: int) -> str:
 def test_a_task_reaches_its_machine_but_not_the_loopback(rig: Rig, loopbacks: Loopbacks) -> None:
     task = task_of(ANN, loopbacks.order({}))
     with socket.create_server(("::", 8000), family=socket.AF_INET6, dualstack_ipv6=True):
-        hosts = (ADDRESS, ADDRESS6, "127.0.0.1", "::1")
+        hosts = (ADDRESS, ADDRESS6, "127.0.0.1", "::1", GATEWAY)
         line = "; ".join(f"{connect(host, 8000)} && echo {host}" for host in hosts)
         assert run(rig, "a", f"{line}; true", **task).split() == [ADDRESS, ADDRESS6]
 
@@ -130,6 +132,18 @@ def test_a_network_outlives_the_launcher(rig: Rig, loopbacks: Loopbacks) -> None
 def test_a_task_does_not_start_without_its_network(rig: Rig) -> None:
     rig.start("a", "true", **task_of(ANN, Loopback((sys.executable, "-c", "exit('no tun')"))))
     assert next_exit(rig)["reason"] == "pasta has not created a network: no tun"
+
+
+def test_a_pasta_that_corrupts_half_closed_connections_is_not_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if "git20230309" not in subprocess.getoutput("dpkg-query --show passt"):
+        pytest.skip("needs the package passt of Debian 12")
+    monkeypatch.setenv("PATH", "/usr/bin")
+    loopbacks = Loopbacks(tmp_path / "loopbacks")
+    loopbacks.open(ADDRESS, can_unshare=True)
+    assert loopbacks.order({}) is None
+    assert loopbacks.problem.startswith("pasta corrupts half-closed connections; install passt")
 
 
 def test_an_agent_says_what_it_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
