@@ -369,6 +369,8 @@ class Receiver:
         if own is None or not change.mode:
             return None if own is None and not change.mode else _describe_removal(path)
         is_equal = stat.S_IFMT(own.mode) == stat.S_IFMT(change.mode)
+        if stat.S_ISREG(own.mode) and (own.mode ^ change.mode) & _PERMISSIONS:
+            is_equal = False
         if is_equal and stat.S_ISLNK(own.mode):
             is_equal = os.fsencode(os.readlink(name, dir_fd=parent)) == change.data
         if is_equal and _has_placeholder(parent, name):

@@ -157,6 +157,13 @@ def test_all_nodes_can_overwrite_a_file_with_the_same_longer_text(tmp_path: Path
     assert (nodes.paths[0] / "settings").read_text() == "the second"
 
 
+def test_equal_files_with_different_permissions_fail(tmp_path: Path) -> None:
+    with pytest.raises(ExchangeFailed, match="several nodes have written run"):
+        Nodes(tmp_path).step(
+            {0: lambda root: (root / "run").touch(), 1: lambda root: (root / "run").touch(0o700)}
+        )
+
+
 def test_a_file_that_the_script_holds_open_gets_all_lines(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path)
     with (nodes.paths[0] / "log").open("a", buffering=1) as log:
