@@ -277,7 +277,8 @@ _hold() {
     exec 3<"$_state/events" {_events}>&-
     read -ru 3 _event
     [[ $_event != released ]] || exit 0
-    until [[ $_is_stopping ]]; do sleep 0.2; done
+    # The signal also reaches `sleep`, and bash would report that in the job's output.
+    until [[ $_is_stopping ]]; do sleep 0.2; done 2>/dev/null
     exit 1
 }
 
@@ -308,7 +309,7 @@ _give_up() {
     echo "trimast: node $_value (${_hosts[_value]}) is lost" >&2
     [[ ! -s $_state/command ]] || kill -KILL -- "-$(<"$_state/command")" 2>/dev/null
     SECONDS=0
-    until [[ $_is_stopping ]] || ((SECONDS >= _verdict_wait_s)); do sleep 0.2; done
+    until [[ $_is_stopping ]] || ((SECONDS >= _verdict_wait_s)); do sleep 0.2; done 2>/dev/null
     exit "$1"
 }
 

@@ -307,6 +307,7 @@ def test_all_files_are_results_of_the_first_instance(cluster: NodeCluster, endin
     cluster.run(f"trimast job fetch --partial {name} ../{name}")
     files = cluster.read(f"cd ../{name}; find . -name '[plm][ao]*' -type f | sort").split()
     assert files == [f"./0/{file}" for file in ("late0", "late1", "model", "part0", "part1")]
+    assert cluster.read(f"cat ../{name}/1/stderr") == ""
 
 
 def test_a_job_fails_if_the_files_of_a_node_cannot_be_fetched(cluster: NodeCluster) -> None:
