@@ -13,6 +13,7 @@ import pytest
 from tests.harness.agent.container_node import REAL_IMAGE, why_no_real_podman
 from tests.harness.cluster.node_cluster import NodeCluster, start_node_cluster
 from tests.harness.conditions import eventually
+from tests.harness.launcher.own_network import needs_pasta
 from tests.harness.programs.containers import Podman
 from trimast.agent.runtime.bridge import validate_bridge_support
 
@@ -65,6 +66,7 @@ def cluster() -> Iterator[NodeCluster]:
         yield cluster
 
 
+@needs_pasta
 def test_a_batch_job_with_its_own_loopback_reaches_a_service(cluster: NodeCluster) -> None:
     assert cluster.read(f"trimast run --uses db {PLAIN} {ASK}", "bob") == "v1"
 
