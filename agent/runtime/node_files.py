@@ -413,7 +413,7 @@ class Receiver:
             keeps_inode = own_kind == kind and not change.is_new_inode
             if keeps_inode and _has_placeholder(parent, name) and _has_placeholder(state, staged):
                 # To write to it would end the launcher's watch.
-                os.chmod(name, change.mode & _PERMISSIONS, dir_fd=parent)
+                _change_mode(parent, name, change.mode)
             elif not (keeps_inode and _write_into(parent, name, state, staged, change)):
                 os.rename(staged, name, src_dir_fd=state, dst_dir_fd=parent)
         self._record(path, parent, name)
@@ -447,9 +447,10 @@ def _describe_removal(path: str) -> str:
 
 
 def _change_mode(parent: int, name: str, mode: int) -> None:
+    """Change the permissions of a file or a directory, without opening its contents."""
     with ExitStack() as stack:
-        directory = _closing(stack, open_beneath(parent, name, os.O_RDONLY | os.O_DIRECTORY))
-        os.fchmod(directory, mode & _PERMISSIONS)
+        file = _closing(stack, open_beneath(parent, name, os.O_PATH))
+        os.chmod(f"/proc/self/fd/{file}", mode & _PERMISSIONS)
 
 
 def _set_metadata(file: int, change: _Change) -> None:

@@ -64,7 +64,8 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
-        runtime/node_files:_remove_directory runtime/node_files:_stage runtime/node_files:_read
+        runtime/node_files:_remove_directory runtime/node_files:_stage
+        runtime/node_files:_change_mode
         sandbox/fetcher/sandbox_tree:symlink sandbox/placeholders:create_placeholders
         checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,
