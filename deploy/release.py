@@ -88,7 +88,7 @@ def pack(kind: str, directory: Path, output: Path) -> None:
 
 
 def build_base_image() -> None:
-    """Build `BASE_IMAGE`, a minimal Debian 12 with Python, which needs no image registry."""
+    """Build `BASE_IMAGE`, a minimal Debian 13 with Python, which needs no image registry."""
     with tempfile.TemporaryDirectory(prefix="trimast-base-") as name:
         python = Path(name, _BASE_PYTHON.name)
         _install_python(python, _BASE_PYTHON)
@@ -104,7 +104,7 @@ def build_base_image() -> None:
             *("mmdebstrap", "--quiet", "--variant=minbase", f"--include={packages}"),
             f"--customize-hook=copy-in {python} {_BASE_PYTHON.parent}",
             f'--customize-hook=ln -s {_BASE_PYTHON}/bin/python3 "$1/usr/local/bin"',
-            *("bookworm", archive),
+            *("trixie", archive),
         )
         _run("podman", "import", "--quiet", archive, BASE_IMAGE)
 
