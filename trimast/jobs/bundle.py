@@ -8,7 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.jobs import packs
+from trimast.jobs import upload_archives
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.layout import (
     check_reserved_paths,
@@ -17,7 +17,6 @@ from trimast.jobs.environments.layout import (
     is_reserved,
 )
 from trimast.jobs.environments.redacted_files import redact_files
-from trimast.jobs.packs import LocalFile, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
     ENTRIES_MAX,
@@ -35,6 +34,7 @@ from trimast.jobs.project_files import (
 from trimast.jobs.request import JobRequest
 from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.jobs.shared_steps import sharing_steps
+from trimast.jobs.upload_archives import LocalFile, count_bytes
 from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name, is_within
 from trimast.model.units import format_mib
 from trimast.net.client.api_client import ApiClient
@@ -71,11 +71,11 @@ def upload_files(
                 selection = select_again()
         entries = selection.entries
         try:
-            if has_project or count_bytes(entries) > packs.PACK_BYTES:
-                uris, digest = _upload_packs(api, entries, may_recall=attempt == 1)
+            if has_project or count_bytes(entries) > upload_archives.ARCHIVE_BYTES:
+                uris, digest = _upload_archives(api, entries, may_recall=attempt == 1)
             else:
                 # Keep these bytes and this name: others would update a running service.
-                archive, digest = packs.compress(entries)
+                archive, digest = upload_archives.compress(entries)
                 uris = [_describe_uri(api.upload(archive), "files.tar.gz")]
             return uris, selection._replace(content_digest=digest)
         except ContentChanged:
@@ -94,23 +94,24 @@ def _describe_error(error: OSError) -> BadDescription:
     return BadDescription(f"files: {error.filename or 'a file cannot be read'}: {error.strerror}")
 
 
-def _upload_packs(
+def _upload_archives(
     api: ApiClient, entries: Sequence[LocalFile], *, may_recall: bool
 ) -> tuple[list[dict[str, Any]], str]:
-    """Return the `uris` of the packs, and the digest of their contents."""
+    """Return the `uris` of the archives, and the digest of their contents."""
     _check_size(api, entries)
     with TransferBar("reading files", count_bytes(entries)) as bar:
         prepared = [
-            packs.prepare_pack(pack, bar.advance, may_recall=may_recall)
-            for pack in packs.divide(entries)
+            upload_archives.prepare_archive(part, bar.advance, may_recall=may_recall)
+            for part in upload_archives.divide(entries)
         ]
-    uploads = [pack.upload for pack in prepared]
+    uploads = [archive.upload for archive in prepared]
     with TransferBar("uploading", sum(upload.size for upload in uploads)) as bar:
         api.upload_all(uploads, bar.move_to)
     uris = [
         _describe_uri(upload.uri, f"files-{number}.tar") for number, upload in enumerate(uploads)
     ]
-    return uris, sha256("".join(pack.content_digest for pack in prepared).encode()).hexdigest()
+    digests = "".join(archive.content_digest for archive in prepared)
+    return uris, sha256(digests.encode()).hexdigest()
 
 
 def _describe_uri(value: str, name: str) -> dict[str, Any]:

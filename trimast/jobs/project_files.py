@@ -15,11 +15,11 @@ lazy import logging
 from trimast.auth.identity_directory import KEY_FILE, MASTERS_FILE
 from trimast.jobs.description import BadDescription
 from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
-from trimast.jobs.packs import LocalFile
 from trimast.jobs.project import can_be_project
 from trimast.jobs.receipts import RECEIPT, REPLACED, STAGING, Copy, read_receipt
 from trimast.jobs.selection import ANSWERS, Cause, Omission, Selection
 from trimast.jobs.shared_steps import run_once
+from trimast.jobs.upload_archives import LocalFile
 from trimast.model.units import MIB, format_mib
 
 ENTRIES_MAX: Final = 100_000

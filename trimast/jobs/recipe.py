@@ -40,7 +40,7 @@ class Recipe(NamedTuple):
         slurm_script: The path of the script of which the job has a copy, or "".
         script_digest, header_digest: Those of that script; see `digest_header`.
         newest_mtime_s: The latest modification time of the files that were sent.
-        content_digest: That of those files, by which masters recognize the same job; see `Pack`.
+        content_digest: That of those files, by which masters recognize the same job; see `Archive`.
     """
 
     directory: str

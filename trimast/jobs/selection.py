@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
-lazy from trimast.jobs.packs import LocalFile
+lazy from trimast.jobs.upload_archives import LocalFile
 
 ANSWERS: Final = ".trimast-answers"
 """The file in which a project keeps what to send and to omit; see `answers.py`."""
@@ -37,7 +37,7 @@ class Selection(NamedTuple):
 
     Attributes:
         omissions: They include neither caches nor what the user has excluded.
-        content_digest: That of the entries, once they are uploaded; see `Pack`.
+        content_digest: That of the entries, once they are uploaded; see `Archive`.
         has_only_sources: Whether it has only the Python files of a project that is too large.
     """
 

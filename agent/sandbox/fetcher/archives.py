@@ -21,7 +21,7 @@ from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
 from trimast.model.command import ArchiveKind
-from trimast.model.jobs.pack_times import join_mtime
+from trimast.model.jobs.archive_times import join_mtime
 from trimast.model.units import MIB
 from trimast.process.durable_files import write_all
 

@@ -53,7 +53,7 @@ def test_missing_and_large_files_are_named(monkeypatch: pytest.MonkeyPatch) -> N
     with pytest.raises(ValueError, match=r"files: .*nothing: No such file"):
         bundle(["nothing"])
     monkeypatch.setattr(job_bundle, "_UNCHECKED_BYTES_MAX", 3)
-    monkeypatch.setattr("trimast.jobs.packs.PACK_BYTES", 3)
+    monkeypatch.setattr("trimast.jobs.upload_archives.ARCHIVE_BYTES", 3)
     with pytest.raises(ValueError, match=r"the largest are run.py \(0.0 MiB\), data .*--exclude"):
         bundle(["."])
     monkeypatch.setattr(job_bundle, "ENTRIES_MAX", 1)

@@ -1,4 +1,4 @@
-"""The files of a project, and their packs."""
+"""The files of a project, and their archives."""
 
 import io
 import os
@@ -16,7 +16,7 @@ from trimast.agent.sandbox.fetcher.archives import unpack
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchRules
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
-from trimast.jobs import packs, progress, project_files
+from trimast.jobs import progress, project_files, upload_archives
 from trimast.jobs.bundle import select_files
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.sources import choose_for_command
@@ -138,8 +138,8 @@ def test_an_engine_that_starts_above_its_project_keeps_the_paths_of_files(root: 
     assert "inner/data" in UploadSink().send(fields, is_implicit=True, is_engine=True)
 
 
-def test_an_edit_sends_one_pack(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(packs, "PACK_BYTES", 10_000)
+def test_an_edit_sends_one_archive(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upload_archives, "ARCHIVE_BYTES", 10_000)
     write(" ".join(f"src/{number}.py" for number in range(30)))
     write("model", "x" * 20_000)
     sink = UploadSink()
@@ -151,29 +151,29 @@ def test_an_edit_sends_one_pack(root: Path, monkeypatch: pytest.MonkeyPatch) -> 
     assert len(sink.stored) == stored + 1
 
 
-def test_the_number_of_packs_is_bounded() -> None:
+def test_the_number_of_archives_is_bounded() -> None:
     write("file")
-    entry = packs.LocalFile.from_stat("", "file", os.stat("file"))
+    entry = upload_archives.LocalFile.from_stat("", "file", os.stat("file"))
     entries = [entry._replace(name=str(number), size=2**30) for number in range(1_000)]
-    divided = packs.divide(entries)
+    divided = upload_archives.divide(entries)
     assert len(divided) == 128
-    assert sorted(entry for pack in divided for entry in pack) == sorted(entries)
+    assert sorted(entry for part in divided for entry in part) == sorted(entries)
 
 
 @pytest.mark.parametrize("mtime_s", [1_800_000_000.25, 1_800_000_000.0, 0.5, -1.5, 2.0**33 + 0.75])
-def test_a_pack_keeps_names_and_fractions_of_times(root: Path, mtime_s: float) -> None:
+def test_an_archive_keeps_names_and_fractions_of_times(root: Path, mtime_s: float) -> None:
     names = ["plain", "日本語", "long" * 60]
     write(" ".join(names))
     for name in names:
         os.utime(name, (mtime_s, mtime_s))
-    entries = [packs.LocalFile.from_stat(name, name, os.stat(name)) for name in names]
-    pack = packs.prepare_pack(entries, lambda _size: None, may_recall=False)
-    archive = root.parent / "pack.tar"
-    archive.write_bytes(b"".join(pack.upload.read()))
+    entries = [upload_archives.LocalFile.from_stat(name, name, os.stat(name)) for name in names]
+    prepared = upload_archives.prepare_archive(entries, lambda _size: None, may_recall=False)
+    archive = root.parent / "a.tar"
+    archive.write_bytes(b"".join(prepared.upload.read()))
     sandbox = root.parent / "sandbox"
     sandbox.mkdir()
     with archive.open("rb") as file, closing(SandboxTree(sandbox, None)) as tree:
-        unpack(file.fileno(), ArchiveKind.TAR, "pack", tree, rules=FetchRules(), stop=StopFlag())
+        unpack(file.fileno(), ArchiveKind.TAR, "a", tree, rules=FetchRules(), stop=StopFlag())
     unpacked = {path.name: path.stat().st_mtime for path in sandbox.iterdir()}
     assert unpacked == dict.fromkeys(names, mtime_s)
 
@@ -188,17 +188,17 @@ def test_a_submission_walks_its_project_once(root: Path, monkeypatch: pytest.Mon
 
 
 def test_only_a_changed_file_is_read_again(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(packs, "REMEMBERED_BYTES_MIN", 0)
+    monkeypatch.setattr(upload_archives, "REMEMBERED_BYTES_MIN", 0)
     write("model", "old")
     fields = {"project": str(root)}
     sink = UploadSink()
-    monkeypatch.setattr(packs, "SETTLED_NS", 10**12)
+    monkeypatch.setattr(upload_archives, "SETTLED_NS", 10**12)
     uris = sink.upload_job(fields)
     assert not (root.parent / ".cache").exists()
-    monkeypatch.setattr(packs, "SETTLED_NS", 0)
+    monkeypatch.setattr(upload_archives, "SETTLED_NS", 0)
     sink.upload_job(fields)
     with monkeypatch.context() as patch:
-        patch.delattr(packs, "_read_file")
+        patch.delattr(upload_archives, "_read_file")
         assert sink.upload_job(fields) == uris
     write("draft", "new")
     os.utime("draft", ns=(0, os.stat("model").st_mtime_ns))

@@ -10,8 +10,8 @@ from io import FileIO
 from itertools import islice
 from pathlib import Path
 
-from trimast.jobs.packs import LocalFile
 from trimast.jobs.project_files import IMPLICIT_ENTRIES_MAX, ProjectWalk, walk_project
+from trimast.jobs.upload_archives import LocalFile
 
 
 def list_imports(code: str) -> Iterator[str]:

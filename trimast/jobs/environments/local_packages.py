@@ -33,8 +33,8 @@ from trimast.jobs.environments.programs import find_module
 from trimast.jobs.environments.python_versions import choose_python
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import Wheel, read_wheel, write_metadata_wheel
-from trimast.jobs.packs import LocalFile
 from trimast.jobs.project_files import ProjectWalk, is_excluded
+from trimast.jobs.upload_archives import LocalFile
 
 _SETTINGS: Final = (PYPROJECT, "setup.py", "setup.cfg", "MANIFEST.in", "hatch.toml")
 _METADATA_FILES: Final = (*_SETTINGS, "README", "LICEN")

@@ -16,8 +16,8 @@ from trimast.jobs.environments.declarations import (
     SETUP_SCRIPT,
     TOOL_LOCKS,
 )
-from trimast.jobs.packs import LocalFile
 from trimast.jobs.selection import Cause, Omission, Selection
+from trimast.jobs.upload_archives import LocalFile
 from trimast.model.units import MIB
 
 _NAMES: Final = frozenset(

@@ -13,7 +13,7 @@ from trimast.jobs.environments.sources import Sources
 from trimast.jobs.selection import Omission, Selection
 lazy from trimast.jobs.environments.archives import Archive
 lazy from trimast.jobs.environments.own_environment import Comparison, compare_environment
-lazy from trimast.jobs.packs import LocalFile
+lazy from trimast.jobs.upload_archives import LocalFile
 
 
 class Summary(NamedTuple):

@@ -16,8 +16,8 @@ from tests.harness.agent.hostile_archives import a_file, tar
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.auth.authority import Authority
 from trimast.jobs.bundle import select_files
-from trimast.jobs.packs import divide, prepare_pack
 from trimast.jobs.request import parse_job
+from trimast.jobs.upload_archives import divide, prepare_archive
 from trimast.model.command import Uri
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind
 
@@ -225,7 +225,7 @@ def test_files_of_jobs_come_from_the_masters(tmp_path: Path) -> None:
 def test_uploaded_files_keep_their_modes_and_times(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.jobs.packs.PACK_BYTES", 1)
+    monkeypatch.setattr("trimast.jobs.upload_archives.ARCHIVE_BYTES", 1)
     source = tmp_path / "source"
     source.mkdir()
     for number, mode in enumerate((0o444, 0o775, 0o600)):
@@ -239,8 +239,8 @@ def test_uploaded_files_keep_their_modes_and_times(
         return [(path.stat().st_mode, path.stat().st_mtime) for path in paths]
 
     async def story(rig: Rig) -> None:
-        for pack in divide(select_files(parse_job({"files": str(source)}), None).entries):
-            upload = prepare_pack(pack, lambda _: None, may_recall=False).upload
+        for entries in divide(select_files(parse_job({"files": str(source)}), None).entries):
+            upload = prepare_archive(entries, lambda _: None, may_recall=False).upload
             rig.content[upload.sha256] = b"".join(upload.read())
             await rig.fetch(Uri(upload.uri, output_file="a.tar", cache=True))
         assert describe(rig.box / "source") == describe(source)

@@ -1,4 +1,4 @@
-"""Keeps the fraction of a file's time in the plain tar header of a pack.
+"""Keeps the fraction of a file's time in the plain tar header of an archive.
 
 Programs such as make need the fraction. A pax header for it would double the time to write and read
 the headers. So it stands in the field for the name of the group, which agents otherwise ignore, and

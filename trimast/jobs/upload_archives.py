@@ -1,6 +1,6 @@
-"""Divides the files of a job into packs: tar archives of which an edit changes only one.
+"""Divides the files of a job into tar archives, of which an edit changes only one.
 
-A pack is generated anew for each reader, so that it needs neither memory nor a temporary file.
+An archive is generated anew for each reader, so that it needs neither memory nor a temporary file.
 See docs/decisions/0113-projects-travel-in-archives.md.
 """
 
@@ -18,13 +18,13 @@ lazy import gzip
 lazy import tarfile
 
 from trimast.jobs.client_cache import locate_cache_entry
-from trimast.model.jobs.pack_times import split_mtime
+from trimast.model.jobs.archive_times import split_mtime
 from trimast.model.units import MIB
 from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
 
-PACK_BYTES: Final = 4 * MIB
+ARCHIVE_BYTES: Final = 4 * MIB
 SINGLES_MAX: Final = 64
-"""The number of large files that get a pack of their own."""
+"""The number of large files that get an archive of their own."""
 DEPTH_MAX: Final = 6
 """How often the other files are halved at most."""
 REMEMBERED_BYTES_MIN: Final = MIB
@@ -34,7 +34,7 @@ SETTLED_NS: Final = 2_000_000_000
 _BLOCK_BYTES: Final = 512
 _HEADER_BYTES: Final = 3 * _BLOCK_BYTES
 _FORMAT: Final = 2
-"""It changes with the bytes of packs, so that no digest of other bytes is recalled."""
+"""It changes with the bytes of archives, so that no digest of other bytes is recalled."""
 _END_OF_ARCHIVE: Final = bytes(2 * _BLOCK_BYTES)
 
 
@@ -76,7 +76,7 @@ class LocalFile(NamedTuple):
         return LocalFile.from_stat(self.name, self.path, os.stat(self.path))
 
 
-class Pack(NamedTuple):
+class Archive(NamedTuple):
     """An archive for the masters.
 
     Attributes:
@@ -93,9 +93,9 @@ def count_bytes(entries: Iterable[LocalFile]) -> int:
 
 
 def divide(entries: Iterable[LocalFile]) -> list[list[LocalFile]]:
-    """Return the entries of each pack, in the order in which agents must unpack them."""
+    """Return the entries of each archive, in the order in which agents must unpack them."""
     ordered = sorted(entries)
-    large = [entry for entry in ordered if entry.size > PACK_BYTES]
+    large = [entry for entry in ordered if entry.size > ARCHIVE_BYTES]
     large.sort(key=lambda entry: -entry.size)
     singles = {entry.name: [entry] for entry in large[:SINGLES_MAX]}
     directories = {entry.name: entry for entry in ordered if entry.is_directory}
@@ -105,34 +105,34 @@ def divide(entries: Iterable[LocalFile]) -> list[list[LocalFile]]:
     shared = _halve(rest, hashes, depth=0)
     # Directories come last, because creating their files changes their times.
     shared[-1] += directories.values()
-    return [pack for pack in (*singles.values(), *shared) if pack]
+    return [archive for archive in (*singles.values(), *shared) if archive]
 
 
 def _halve(
     entries: list[LocalFile], hashes: Mapping[str, int], depth: int
 ) -> list[list[LocalFile]]:
     """Split by the hashes of the names, so that a new file does not shift all others."""
-    if depth == DEPTH_MAX or count_bytes(entries) + len(entries) * _HEADER_BYTES <= PACK_BYTES:
+    if depth == DEPTH_MAX or count_bytes(entries) + len(entries) * _HEADER_BYTES <= ARCHIVE_BYTES:
         return [entries]
     halves: list[list[LocalFile]] = [[], []]
     for entry in entries:
         bits = hashes[entry.name]
         halves[(bits >> depth) & 1].append(entry)
-    return [pack for half in halves for pack in _halve(half, hashes, depth + 1)]
+    return [archive for half in halves for archive in _halve(half, hashes, depth + 1)]
 
 
-def prepare_pack(
+def prepare_archive(
     entries: Sequence[LocalFile], on_read: Callable[[int], None], *, may_recall: bool
-) -> Pack:
-    """Find the digests and the size of a pack. Raises OSError, ContentChanged.
+) -> Archive:
+    """Find the digests and the size of an archive. Raises OSError, ContentChanged.
 
     Args:
         on_read: Receives the size of each part that is done.
         may_recall: Use the result of an earlier call, if no file has changed since.
     """
-    if may_recall and (pack := _recall(entries)):
-        on_read(pack.upload.size)
-        return pack
+    if may_recall and (archive := _recall(entries)):
+        on_read(archive.upload.size)
+        return archive
     current: list[LocalFile] = []
     headers: list[bytes] = []
 
@@ -152,16 +152,16 @@ def prepare_pack(
         size += len(chunk)
         on_read(len(chunk))
     upload = Upload(digest.hexdigest(), size, partial(_read_again, current, headers))
-    pack = Pack(upload, content.hexdigest())
+    archive = Archive(upload, content.hexdigest())
     is_settled = all(entry.stamp[0] < settled_ns for entry in current if entry.size)
     if is_settled and size >= REMEMBERED_BYTES_MIN:
         with suppress(OSError):  # The cache only saves time.
-            _remember(current, pack)
-    return pack
+            _remember(current, archive)
+    return archive
 
 
 def _read_again(entries: Sequence[LocalFile], headers: Sequence[bytes] | None) -> Iterator[bytes]:
-    """Yield a pack, with the headers of its entries if they are known. Raises ContentChanged."""
+    """Yield an archive, with the headers of its entries if known. Raises ContentChanged."""
     try:
         members = zip(entries, headers or map(_encode_header, entries), strict=True)
         yield from _generate_chunks(members)
@@ -173,7 +173,7 @@ def _generate_chunks(
     members: Iterable[tuple[LocalFile, bytes]],
     on_content: Callable[[bytes], None] = lambda _data: None,
 ) -> Iterator[bytes]:
-    """Yield the pack of some entries with their headers, in chunks that are worth a write each."""
+    """Yield the archive of entries with their headers, in chunks that are worth a write each."""
     parts: list[bytes] = []
     size = 0
     for entry, header in members:
@@ -251,26 +251,26 @@ def compress(entries: Iterable[LocalFile]) -> tuple[bytes, str]:
 
 
 def _locate_note(entries: Sequence[LocalFile]) -> Path:
-    """Return the path of the link whose target has the digests and the size of this pack."""
-    return locate_cache_entry("packs", ascii([_FORMAT, *map(tuple, entries)]))
+    """Return the path of the link whose target has the digests and the size of this archive."""
+    return locate_cache_entry("archives", ascii([_FORMAT, *map(tuple, entries)]))
 
 
-def _recall(entries: Sequence[LocalFile]) -> Pack | None:
+def _recall(entries: Sequence[LocalFile]) -> Archive | None:
     try:
         sha256, size, content_digest = os.readlink(_locate_note(entries)).split()
-        return Pack(
+        return Archive(
             Upload(sha256, int(size), partial(_read_again, entries, headers=None)), content_digest
         )
     except OSError, ValueError:
         return None
 
 
-def _remember(entries: Sequence[LocalFile], pack: Pack) -> None:
+def _remember(entries: Sequence[LocalFile], archive: Archive) -> None:
     note = _locate_note(entries)
     note.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     note.unlink(missing_ok=True)
     # Unlike a file, a link is never partial.
-    note.symlink_to(f"{pack.upload.sha256} {pack.upload.size} {pack.content_digest}")
+    note.symlink_to(f"{archive.upload.sha256} {archive.upload.size} {archive.content_digest}")
     if len(os.listdir(note.parent)) > REMEMBERED_MAX:
         notes = sorted(note.parent.iterdir(), key=lambda path: path.lstat().st_mtime)
         for oldest in notes[: REMEMBERED_MAX // 2]:
