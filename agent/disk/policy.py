@@ -199,7 +199,9 @@ def decide(
             if is_full and not stops:
                 stops = _choose_last_resort(groups, unit, max(lost[unit], thresholds[unit].reserve))
             actions += stops
-        if left + trash[unit] < thresholds[unit].refuse:
+        # A new task can wait until the leader has let copies go, which may take seconds.
+        promised = _sum_freed([each for each in deletions if each.reason is Reason.YIELD], unit)
+        if left - promised + trash[unit] < thresholds[unit].refuse:
             actions += _choose_user(groups, unit, left)
     return [*actions, *deletions[:BATCH_MAX]]
 

@@ -150,7 +150,8 @@ def _find_task_pid(pid: int) -> int:
     """
     if not _is_launcher_fork(pid):
         return pid
-    if _namespace(pid, "pid_for_children") != _namespace(pid, "pid"):
+    # Without CAP_SYS_PTRACE, the namespaces of a fork that has changed its user cannot be read.
+    if any(len(_list_pids(child)) > len(_list_pids(pid)) for child in _children_of({pid})):
         pid = _first_task_inside(pid)
     if _is_launcher_fork(pid) and (children := _children_of({pid})):
         pid = children[0]  # It serves the terminal.
@@ -163,9 +164,14 @@ def _first_task_inside(pid: int) -> int:
     """Return the pid of a task in its own pid namespace, a grandchild of the forked process."""
     for first in _children_of({pid}):
         for second in _children_of({first}):
-            if _status_of(second).get("NSpid", "").split()[-1:] == [_TASK_PID]:
+            if _list_pids(second)[-1:] == [_TASK_PID]:
                 return second
     raise ProcessLookupError(errno.ESRCH, "the task has just exited")
+
+
+def _list_pids(pid: int) -> list[str]:
+    """Return the pid of a process in each namespace, the innermost last."""
+    return _status_of(pid).get("NSpid", "").split()
 
 
 def _is_launcher_fork(pid: int) -> bool:

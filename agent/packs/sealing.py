@@ -216,13 +216,16 @@ class SandboxSealer:
     def _add_blob(self, file: int, info: os.stat_result, row: Row) -> None:
         row.blob, path = self._record.reserve_blob()
         blocks = _read_blocks(file, row.size)
+        allocated_bytes = 0
         if self._try_link(file, info, path):
+            allocated_bytes = info.st_blocks * STAT_BLOCK_BYTES  # Preallocated blocks are holes.
             self._record.pack.sync_soon(path)
             row.blocks = b"".join(_describe_block(offset, data) for offset, data in blocks)
         else:
             row.blocks = write_blob(path, row.size, blocks)
             self._record.pack.sync_soon(path)
-        self._record.count_blob_bytes(sum(block[1] for block in BLOCK.iter_unpack(row.blocks)))
+        data_bytes = sum(block[1] for block in BLOCK.iter_unpack(row.blocks))
+        self._record.count_blob_bytes(max(data_bytes, allocated_bytes))
         if info.st_nlink > 1:
             self._blobs[info.st_ino] = row
         self._record.add(row)

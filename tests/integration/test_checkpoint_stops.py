@@ -61,7 +61,9 @@ def read_state(cluster: JoinedCluster, name: str) -> str:
 
 def assert_resumes_at_the_same_paths(cluster: JoinedCluster, name: str) -> None:
     def read_paths() -> list[list[str]]:
-        return list(json.loads(cluster.run("logs", name)))
+        up, paths = cluster.run("logs", name).splitlines()
+        assert up == "up"
+        return list(json.loads(paths))
 
     assert eventually(lambda: bool(read_paths()), retry_on=(AssertionError, ValueError))
     before, after = read_paths()
@@ -88,9 +90,10 @@ def test_an_unannounced_shutdown_keeps_the_checkpoint(
     machine = cluster.machines[1]
     [keeper] = (psutil.Process(process.pid) for process in keepers_under(machine))
     [launcher] = keeper.children()
-    [task] = launcher.children()
+    [relay] = launcher.children()
+    [task] = relay.children()
     cluster.kill(machine, "agent")
-    for process in (keeper, launcher, task):
+    for process in (keeper, launcher, relay, task):
         process.send_signal(signal.SIGTERM)
     assert eventually(lambda: not any(keepers_under(machine)))
     if is_rebooted:

@@ -164,7 +164,8 @@ def test_a_disturbed_training_run_repeats_no_step_and_ends_with_the_same_weights
 
     (tmp_path / "finish").touch()
     cluster.run("job", "wait", "train")
-    assert cluster.run("logs", "train") == train_undisturbed(tmp_path / "undisturbed")
+    *_, weights = cluster.run("logs", "train").splitlines(keepends=True)  # Each stop prints them.
+    assert weights == train_undisturbed(tmp_path / "undisturbed")
     assert [int(step) for step, _ in training.read_steps()] == list(range(3000))
     attempts = json.loads(cluster.run("job", "attempts", "train", "--json"))
     reasons = {attempt["reason"] for attempt in attempts}

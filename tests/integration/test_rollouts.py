@@ -71,7 +71,7 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
     cluster = start_cluster(masters=3, agents=2)
     client, program = connect(cluster.master_addresses), f"exec {sys.executable} {SERVER} $PORT"
     code, errors = finish(deploy(cluster, tmp_path, "echo broken >&2; exit 3"))
-    assert (code, "exit 3: broken" in errors) == (1, True), errors
+    assert (code, "status 3: broken" in errors) == (1, True), errors
     assert finish(deploy(cluster, tmp_path, f"{program} {tmp_path}/lives 1"))[0] == 0
     addresses, responses = client.show("web")["addresses"], list[str]()
 

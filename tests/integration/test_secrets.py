@@ -182,9 +182,8 @@ def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> 
     seen |= read_files(root)
     found = {name for name, data in seen.items() if any(x in data for x in forms_of(value))}
     # The task that has printed the value shows that the search works.
-    assert {Path(name).resolve() for name in found} == set(
-        agent.glob("**/leaky.0.0/runs/[0-9]*/stderr")
-    )
+    patterns = ("**/leaky.0.0/runs/[0-9]*/stderr", "**/packs/leaky/*")
+    assert all(any(map(Path(name).resolve().full_match, patterns)) for name in found), found
     assert found
 
 

@@ -98,6 +98,13 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "RunningJobs/FindCheckpoints": lambda _: agent_link_pb2.FindCheckpointsRequest(
         agent_id="a1", ids=[agent_link_pb2.CheckpointId(job="job", job_index=1, fence=2)]
     ),
+    "RunningJobs/FindVolume": lambda _: agent_link_pb2.FindVolumeRequest(agent_id="a1", name="v"),
+    "RunningJobs/GiveUpCopies": lambda _: agent_link_pb2.GiveUpCopiesRequest(
+        agent_id="a1",
+        copies=agent_link_pb2.HeldCopies(
+            job="job", fence=2, results=[agent_link_pb2.VerifyResults.Result(number=1)]
+        ),
+    ),
     "RunningJobs/RenewLease": lambda _: agent_link_pb2.RenewLeaseRequest(
         agent_id="a1", launches=[agent_link_pb2.RenewLeaseRequest.Launch(task_id="job.0.0")]
     ),

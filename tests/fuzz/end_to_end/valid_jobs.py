@@ -80,6 +80,8 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": "sleep 5", "service": True, "scale": {"min": 1, "max": 2, "cpu": 0.5}},
     {"image": "busybox", "args": ["true"], "publish": [8000], "volumes": ["/nowhere:/data:ro"]},
     {"command": "true", "nodes": 2, "ntasks": 3},
+    {"command": "true", "exclusive": True, "inherited_env": {"LANG": "C"}},
+    {"command": "true", "uses": ["web"]},
     {"command": "sleep 5", "service": True, "every_agent": True},
     {"command": "true", "replace": True, "begin": "2020-01-01T00:00:00Z"},
     {"command": "true", "notify": ["ann@example.org"], "notify_on": ["fail"]},

@@ -39,10 +39,12 @@ from trimast.model.access import AccessRules, Grant, Level
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     CopyCheckpoint,
+    FollowServices,
     Hello,
     Inventory,
     KillTask,
     LinkId,
+    RouteService,
     RunTask,
     StopAnnounced,
     VerifyResults,
@@ -52,6 +54,7 @@ from trimast.model.agent_link import (
 from trimast.model.ids import JOBS, JobName, TaskId
 from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.uses import ServiceUse
 from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
@@ -283,6 +286,19 @@ def spread_a_service(meter: Meter, size: Size) -> dict[str, int]:
     return cluster.peaks
 
 
+def route_to_a_service(meter: Meter, size: Size) -> dict[str, int]:
+    """Let every agent follow a service that has an instance on each."""
+    cluster = _create_connected_cluster(meter, size)
+    _submit_job(cluster, service=True, every_agent=True, ports=1)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == size.agents)
+    _report_instances(cluster, TaskState.RUNNING)
+    use = ServiceUse(_JOB, index=cluster.registry.jobs.records[_JOB].index)
+    for link_id in list(cluster.leader.state.agents.links):
+        cluster.feed(FollowServices(link_id, (use,)))
+    _wait_until(cluster, lambda: cluster.sent[RouteService] >= size.agents)
+    return cluster.peaks
+
+
 def cover_all_agents(meter: Meter, size: Size) -> dict[str, int]:
     """Start a service on every agent, and let the leader compare it with the agents again."""
     cluster = _create_connected_cluster(meter, size)
@@ -400,6 +416,7 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     reboot_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     update_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
     move_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
+    route_to_a_service: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     spread_a_service: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     cover_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     drain_all_agents: Size(agents=140, tasks_per_agent=20, frameworks=10),

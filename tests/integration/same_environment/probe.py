@@ -30,7 +30,8 @@ def observe(_: object = None) -> dict[str, str]:
     for name in _OWN_PACKAGES:
         facts[f"module {name}"] = _describe_module(name, root)
     for path in _list_files(root):
-        facts[f"file {path.relative_to(root)}"] = f"{_digest([path])} {os.access(path, os.X_OK)}"
+        digest = _digest([path] if path.stat().st_size else [])  # A placeholder must not be read.
+        facts[f"file {path.relative_to(root)}"] = f"{digest} {os.access(path, os.X_OK)}"
     return facts
 
 

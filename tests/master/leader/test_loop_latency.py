@@ -41,6 +41,7 @@ from tests.harness.leader.load_scenarios import (
     lose_half_of_the_agents,
     move_a_service,
     reboot_all_agents,
+    route_to_a_service,
     run_cron_jobs,
     spread_a_service,
     update_a_service,
@@ -243,6 +244,7 @@ def test_every_periodic_task_is_measured() -> None:
         forget_all_agents,
         inherit_a_deep_queue,
         spread_a_service,
+        route_to_a_service,
         cover_all_agents,
     ):
         assert scenario in FULL_SIZES

@@ -12,6 +12,7 @@ from tests.harness.clients.conda_channels import publish_conda
 from tests.harness.clients.python_projects import write_files
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.archives import obtain_archive
+from trimast.jobs.environments.declarations import CannotDescribe
 from trimast.jobs.environments.inputs import Request
 
 PRIVATE = ["tool==1"]
@@ -140,9 +141,10 @@ def test_micromamba_chooses_the_same_package(
     assert packages == [f"{record['name']}=={record['version']}" for record in actions["LINK"]]
 
 
-def test_another_build_comes_from_the_same_channel(home: Path) -> None:
+def test_the_build_of_another_platform_is_refused_with_the_remedy(home: Path) -> None:
     configure(home, CUSTOM)
-    assert solve(["conda-forge"], "lab::tool=*=osx_1") == PRIVATE
+    with pytest.raises(CannotDescribe, match="--no-builds"):
+        solve(["conda-forge"], "lab::tool=*=osx_1")
 
 
 def test_a_package_of_a_later_channel_does_not_draw_others_from_there(
