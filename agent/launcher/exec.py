@@ -196,10 +196,6 @@ def _status_of(pid: int) -> dict[str, str]:
         return dict(line.split(":", 1) for line in file if ":" in line)
 
 
-def _namespace(pid: int, name: str) -> str:
-    return os.readlink(f"/proc/{pid}/ns/{name}")
-
-
 def _limits_of(pid: int) -> tuple[tuple[int, int | None, int | None], ...]:
     """Return the resource number, soft limit and hard limit of each rlimit.
 

@@ -69,8 +69,9 @@ def test_every_job_whose_first_copies_fit_finishes(cluster, seed):
         left_mib -= count * size_mib
         name = f"job-{len(sizes)}"
         sizes[name] = count * [size_mib * MIB]
-        script = f"head -c {size_mib}M /dev/zero > data; sleep 0.3"
-        cluster.run("submit", "--name", name, "--count", str(count), "--", "sh", "-c", script)
+        script = f"head -c {size_mib}M /dev/zero > data; sleep 0.5"
+        options = ("--name", name, "--count", str(count), "--cpus", "1")
+        cluster.run("submit", *options, "--", "sh", "-c", script)
         assert_done(cluster, name)
     for name, expected in sizes.items():
         cluster.run("job", "fetch", name)

@@ -221,8 +221,6 @@ class HandOverJobs(JobCommand):
         role = job.info.policy.role
         if error := validate_sharing(state, job.info, self.recipient):
             return error
-        if self.role and job.submitter and job.info.run.variables_digest:
-            return "it has the variables of its user; submit it again with --shared"
         for use in job.info.run.secrets:
             secret = find_secret(state, job.owner, role, use.name)
             if secret is None and self.role:

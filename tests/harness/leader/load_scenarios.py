@@ -289,7 +289,7 @@ def spread_a_service(meter: Meter, size: Size) -> dict[str, int]:
 def route_to_a_service(meter: Meter, size: Size) -> dict[str, int]:
     """Let every agent follow a service that has an instance on each."""
     cluster = _create_connected_cluster(meter, size)
-    _submit_job(cluster, service=True, every_agent=True, ports=1)
+    _submit_job(cluster, service=True, every_agent=True)
     _wait_until(cluster, lambda: cluster.sent[RunTask] == size.agents)
     _report_instances(cluster, TaskState.RUNNING)
     use = ServiceUse(_JOB, index=cluster.registry.jobs.records[_JOB].index)
