@@ -101,6 +101,6 @@ def test_a_busy_database_is_copied_intact(cluster):
     agent_id = show(cluster, "db")["instances"][0]["agent_id"]
     cluster.kill(machine, "agent")
     kill_tasks_under(machine)
-    assert eventually(lambda: "disconnected" in cluster.run("agents"))
+    assert eventually(lambda: "unreachable" in cluster.run("agents"), 120, every_s=1)
     cluster.run("agent", "remove", agent_id)
     assert_done(cluster, "db")
