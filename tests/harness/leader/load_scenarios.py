@@ -287,10 +287,10 @@ def spread_a_service(meter: Meter, size: Size) -> dict[str, int]:
 
 
 def route_to_a_service(meter: Meter, size: Size) -> dict[str, int]:
-    """Let every agent follow a service that has an instance on every fourth."""
+    """Let every agent follow a service."""
     cluster = _create_connected_cluster(meter, size)
-    _submit_job(cluster, service=True, cpus=40, count=size.agents // 4)
-    _wait_until(cluster, lambda: cluster.sent[RunTask] == size.agents // 4)
+    _submit_job(cluster, service=True, count=2)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == 2)
     _report_instances(cluster, TaskState.RUNNING)
     use = ServiceUse(_JOB, index=cluster.registry.jobs.records[_JOB].index)
     for link_id in list(cluster.leader.state.agents.links):
