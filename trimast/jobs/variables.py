@@ -41,17 +41,31 @@ _ANY: Final = (
 _NUMBER: Final = r"[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?"
 
 _SECRET_NAME: Final = (
-    r"(?i)PASSW|PASSPHRASE|SECRET|CREDENTIAL|(API|ACCESS|PRIVATE)_?KEY"
-    r"|TOKEN\d*$|_(PASS|PWD?|PAT|AUTH)\d*$|^(PASS|PW)$"
+    r"(?i)PASSW|PASSPHRASE|SECRET|CREDENTIAL|(API|ACCESS|PRIVATE|MASTER|STORAGE|ENCRYPTION)_?KEY"
+    r"|TOKEN\d*$|_(PASS|PWD?|PAT|AUTH)\d*$|^(SSH|DB|PG)?(PASS|PW)$"
+    r"|AUTHORIZATION$|^BW_SESSION$|^OP_SESSION_"
 )
-_SWITCH: Final = r"(?i)|\d{1,3}|true|false|yes|no|on|off|[<\[].*[>\]]"
-"""The values that are no credentials, whatever their name. The last are tokens of a tokenizer."""
+_SWITCH: Final = r"(?i)|\d{1,3}|true|false|yes|no|on|off"
+"""The values that are no credentials, whatever their name."""
+_TOKENIZER_SETTING: Final = (
+    r"(?is)\w*TOKEN\d*=[<\[].*[>\]]|(\w+_)?(MAX|MIN|NUM|PAD|[BE]OS)\w*_TOKEN=\d+"
+)
 _DOUBTFUL_NAME: Final = r"(?i)(^|_)(TOKEN|KEYS?|AUTH|COOKIE|SALT|DSN|WEBHOOK)(_|\d|$)"
-_RANDOM_VALUE: Final = r"(?=[\w+=-]*\d)(?=[\w+=-]*[A-Za-z])[\w+=-]{16}"
-_SECRET_VALUE: Final = (
-    r"://[^/@\s]*:[^/@\s]+@|PRIVATE KEY-----|(?i:\b(password|pwd|token|secret|api_?key)=[^\s;&])"
-    r"|\b(gh[pousr]_|github_pat_|glpat-|hf_|sk-|xox[a-z]-)(?=[\w-]*[A-Z\d])[\w-]{20}|\bAKIA\w{16}"
+_RANDOM_VALUE: Final = r"(?=[\w+=-]*\d)(?=[\w+=-]*[A-Za-z])[\w+=-]{16}|^[\w+/]{22,}==?$"
+_SECRET_VALUES: Final = (
+    # The user information of a URL has a password, or is a token.
+    r"://[^/@\s]*:(?!\d*/)[^@\s]+@|://[^/@\s]*:\d+@|https?://[\w-]{20,}@",
+    # A field of a connection string, a query, a header or JSON.
+    r"(?i:\b(password|pwd|secret|api[_-]?key|(account|sharedaccess)key)\s*=\s*[^\s;&])",
+    r"(?i:\b((access|auth|private)_)?token=[^\s;&]|[?&](sig|[\w-]*signature)=[^&]{8})",
+    r'(?i:"(password|auth|(client_)?secret|api_?key|(access|refresh)_token)"\s*:\s*"[^"])',
+    r"(?i:authorization[:=]\s*\w+(\s|%20)\S)|\bBearer [\w.+/-]{16}",
+    # The formats of well-known issuers.
+    r"\b(gh[pousr]_|github_pat_|glpat-|hf_|sk-|xox[a-z]-)(?=[\w-]*[A-Z\d])[\w-]{20}",
+    r"PRIVATE KEY-----|\bAKIA\w{16}|\bAIza[\w-]{35}|\beyJ[\w-]+\.eyJ",
+    r"hooks\.slack\.com/services/|discord\.com/api/webhooks/",
 )
+_SECRET_VALUE: Final = "|".join(_SECRET_VALUES)
 
 
 def describes_machine(name: str, value: str) -> bool:
@@ -75,7 +89,8 @@ def is_credential(name: str, value: str) -> bool:
     if re.search(_SECRET_VALUE, value):
         return True
     if re.search(_SECRET_NAME, name):
-        return not re.fullmatch(_SWITCH, value)
+        is_switch = re.fullmatch(_SWITCH, value)
+        return not (is_switch or re.fullmatch(_TOKENIZER_SETTING, f"{name}={value}"))
     return bool(re.search(_DOUBTFUL_NAME, name) and re.search(_RANDOM_VALUE, value))
 
 

@@ -49,6 +49,8 @@ def list_variables(served: ServedCluster) -> dict[str, str]:
         *("CUDA_LAUNCH_BLOCKING=1", "DATA_DIR=/shared/data", "ENV=production", "TERM=2024"),
         *("MAX_TOKENS=512", "TOKENIZERS_PARALLELISM=false", "SORT_KEY=name", "NUM_PASS=3"),
         *("EOS_TOKEN=<|end|>", "DB=postgres://ada@db/study", "MODEL=sk-learn-baseline-for-tables"),
+        *("MAX_TOKEN=4096", "PAD_TOKEN=50256", "CLS_TOKEN=[CLS]", "URL=http://h:8000/a@b"),
+        *("BYPASS=cache", "S3_KEY=data/2024/train/part0001.csv"),
     ],
 )
 def test_a_setting_travels(assignment: str) -> None:
@@ -75,6 +77,13 @@ def test_a_variable_of_the_machine_stays(monkeypatch: pytest.MonkeyPatch, assign
         *("HF_TOKEN=abc", "PGPASSWORD=1234", "DB_PASS=hunter", "WANDB_API_KEY=abc"),
         *("AWS_ACCESS_KEY_ID=ABCD", "SIGNING_KEY=0123456789abcdef0123", "CLIENT_SECRET=x"),
         *("DB=postgres://ada:hunter2@db/study", "DB=host=db password=x", "GH=ghp_" + "A1" * 18),
+        *("SSHPASS=x", "DBPASS=x", "DB_PASSWORD=[x7!kq]", "BW_SESSION=x", "AUTHORIZATION=x"),
+        *("AZURE_STORAGE_KEY=x", "BLOB_KEY=ab/cd+efgh/ijkl12/mnopqrs/tuv==", "API_TOKEN=123456"),
+        *("DB=postgres://ada:a/b@db/study", "DB=redis://:1234@db", "DB=Server=h;Password = x"),
+        *(f"REPO=https://{'a1' * 16}@example.org/a", "DATA=https://example.org/a?v=1&sig=abcdefgh"),
+        *("STORE=AccountName=a;AccountKey=x", 'CONFIG={"password": "x"}', "HEADERS=api-key=x"),
+        *("HEADER=Authorization: Basic eA==", "JWT=eyJhbGci.eyJzdWIi.x", "MAPS=AIza" + "a" * 35),
+        "NOTIFY=https://hooks.slack.com/services/T0/B0/x",
     ],
 )
 def test_a_credential_is_recognized(assignment: str) -> None:
