@@ -4,7 +4,10 @@ It has lines such as `send data`, `omit results` and `send $DATABASE_URL`.
 """
 
 import os
+import re
+from collections.abc import Sequence
 from pathlib import Path
+lazy import glob
 
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.sources import sends_local_code
@@ -42,8 +45,16 @@ def _parse_answers(path: Path) -> dict[str, bool]:
             raise BadAnswers(
                 f"{path}:{number}: {line!r} is not an answer (examples: send data, omit $DEBUG)"
             )
-        answers[os.path.normpath(subject[0]).lstrip("/")] = verb.lower() == "send"
+        answers[_parse_subject(subject[0], path.parent)] = verb.lower() == "send"
     return answers
+
+
+def _parse_subject(text: str, root: Path) -> str:
+    """Strip quotes and a comment, with which an `omit` line would match nothing."""
+    if not os.path.lexists(root / text.lstrip("/")):
+        quoted = re.fullmatch(r"""(["'])(.+?)\1(\s+#.*)?""", text)
+        text = quoted[2] if quoted else re.split(r"\s+#", text)[0]
+    return os.path.normpath(text).lstrip("/")
 
 
 def write_answer(root: Path, subject: str, *, is_sent: bool) -> None:
@@ -70,6 +81,15 @@ def add_answered_files(job: JobRequest, project: Path | None) -> JobRequest:
     if not sent:
         return job
     omitted = (subject for subject, is_sent in answers.items() if not is_sent)
-    exclude = [subject for subject in omitted if any(is_within(subject, path) for path in sent)]
+    exclude = [pattern for subject in omitted for pattern in _list_patterns(root, subject, sent)]
     files = [str(root / subject) for subject in sent]
     return job._replace(files=[*job.files, *files], exclude=[*job.exclude, *exclude])
+
+
+def _list_patterns(root: Path, omitted: str, sent: Sequence[str]) -> list[str]:
+    """Return the patterns of `exclude` that keep the subject of an `omit` out of the sent paths."""
+    if omitted.startswith("*"):
+        return [f"{glob.escape(path)}/{omitted}" for path in sent]
+    if not any(path == "." or is_within(omitted, path) for path in sent):
+        return []
+    return [glob.escape(omitted) if os.path.lexists(root / omitted) else omitted]

@@ -79,6 +79,9 @@ class Submitted(UploadSink):
         ("", "send data/\r\nsend gone", DATA, set()),
         ("", "# Patients.\nomit data", set(), set()),
         ("", "send data\nomit data/raw", {"data/a.csv"}, set()),
+        ("", "send data # All.\nomit data/raw  # Patients.", {"data/a.csv"}, set()),
+        ("", "send 'data'\nomit \"data/raw\" # Patients.", {"data/a.csv"}, set()),
+        ("", "send data\nomit */b.csv", {"data/a.csv"}, set()),
         ("", "omit data\nsend data/raw", {"data/raw/b.csv"}, set()),
         ("", "omit data/raw\nsend ../private", set(), {"data/a.csv"}),
     ],
@@ -89,6 +92,13 @@ def test_a_file_is_sent_or_left_out_or_gets_a_placeholder(
     write_files(Path(), {".trimast-answers": answers, "../private": "1"})
     submitted = Submitted(f"{options} a.py")
     assert (submitted.sent, submitted.placeholders) == (sent, placeholders)
+
+
+@pytest.mark.parametrize("name", ["scan [1]", "scan #1"])
+def test_an_answer_names_an_existing_path_literally(name: str) -> None:
+    answers = f"send data\nomit data/{name}"
+    write_files(Path(), {".trimast-answers": answers, f"data/{name}": "1"})
+    assert Submitted().sent == DATA
 
 
 def test_an_invalid_answer_is_named() -> None:
