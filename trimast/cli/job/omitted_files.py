@@ -13,13 +13,18 @@ from trimast.jobs.selection import ANSWERS
 from trimast.net.client.responses import JobDetails
 
 
+def find_omitted_subject(ended: JobDetails) -> str | None:
+    """Return the path for lack of which an instance has failed, as an answer would name it."""
+    rows = (row for row in ended["failures"] if row["reason"] == "file_omitted")
+    return next((row["last_error_line"] for row in rows), None)
+
+
 def ask_about_omitted_file(job: JobRequest, ended: JobDetails) -> bool:
     """Keep the user's answer in the project. Return whether to submit the job again."""
-    failures = [row for row in ended["failures"] if row["reason"] == "file_omitted"]
+    subject = find_omitted_subject(ended)
     has_terminal = all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr))
-    if not (failures and has_terminal):
+    if subject is None or not has_terminal:
         return False
-    subject = failures[0]["last_error_line"]
     root = choose_for_command(job).project or Path.cwd()
     if subject in read_answers(root) or not can_send(root, subject):
         return False

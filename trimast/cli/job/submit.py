@@ -35,7 +35,7 @@ from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_fi
 lazy from trimast.cli.job.dry_run import print_dry_run
 lazy from trimast.cli.job.item_files import read_lines, read_rows
 lazy from trimast.cli.job.logs import fetch_in_place
-lazy from trimast.cli.job.omitted_files import ask_about_omitted_file
+lazy from trimast.cli.job.omitted_files import ask_about_omitted_file, find_omitted_subject
 lazy from trimast.cli.job.progress import JobWatch
 lazy from trimast.cli.job.result_files import ResultFiles, list_result_files
 lazy from trimast.cli.job.task_input import (
@@ -567,7 +567,9 @@ def run(
                 client.mark_fetched(ended)
         elif not as_json and (ended["is_unfetched"] or not job.runs_here):
             files = list_result_files(masters, client, name, pool)
-            if files.line and not job.runs_here:
+            # What was made from a placeholder must not replace the user's data, as after `sed -i`.
+            is_spoiled = find_omitted_subject(watch.ended) is not None
+            if files.line and not (job.runs_here or is_spoiled):
                 click.echo(f"trimast: {printable(files.line)}", err=True)
             if not exit_code:
                 _release_results(client, ended, files)
