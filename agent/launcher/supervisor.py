@@ -326,7 +326,13 @@ class Supervisor:
         """Let a task that has read a placeholder count as killed, whatever its exit code is."""
         unnoticed = self._placeholders.end(launch)
         launch.placeholder_read = launch.placeholder_read or unnoticed
-        if launch.placeholder_read is not None and launch.phase is LaunchPhase.ENDED:
+        if launch.placeholder_read is None:
+            return
+        if launch.phase is LaunchPhase.FAILED and launch.errno == errno.ENOEXEC:
+            # Its own program is the placeholder.
+            launch.phase = LaunchPhase.ENDED
+            launch.reason = ""
+        if launch.phase is LaunchPhase.ENDED:
             launch.exit_code = None
             launch.signal = int(signal.SIGKILL)
 

@@ -98,6 +98,17 @@ def test_a_job_that_reads_omitted_data_fails_once_with_the_remedy(clone: Clone) 
     assert clone.run("echo send data > .trimast-answers; trimast run total.py") == "42\n"
 
 
+def test_a_job_whose_program_has_stayed_behind_fails_with_the_remedy(clone: Clone) -> None:
+    shutil.copy("/bin/true", clone.directory / "data/tool")
+    assert "it has read data/tool" in clone.run("trimast run -- data/tool", code=1)
+
+
+def test_what_was_made_from_a_placeholder_is_not_offered_as_a_result(clone: Clone) -> None:
+    error = clone.run("trimast run -- sh -c 'touch copy; cp data/a.csv copy'", code=1)
+    assert "it has read data/a.csv" in error
+    assert "job fetch" not in error
+
+
 def test_old_output_is_no_obstacle_and_no_result(clone: Clone) -> None:
     command = "trimast run --fetch -- sh -c 'echo $N > data/a.csv; cat data/a.csv'"
     assert clone.run(f"N=1 {command}; N=5 {command}; cat data/*") == "1\n5\n5\n2"
