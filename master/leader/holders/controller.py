@@ -53,6 +53,7 @@ class Wish(NamedTuple):
     Attributes:
         lane: The limit on the source's side.
         size: The number of the instances to which the files belong.
+        needs_same_release: Whether an outdated agent and another one cannot exchange the files.
     """
 
     job: JobRecord
@@ -60,6 +61,7 @@ class Wish(NamedTuple):
     source: AgentLink
     lane: Lane
     size: int = 1
+    needs_same_release: bool = False
 
     @property
     def failure_key(self) -> FailureKey:
@@ -156,6 +158,8 @@ def choose_target(state: Copies, wish: Wish) -> Generator[None, None, AgentLink 
 
         def is_usable(link: AgentLink, links: dict[LinkId, Failure] = links) -> bool:
             if link.agent_id in state.agents.outages or link.link_id in links:
+                return False
+            if wish.needs_same_release and link.is_outdated != wish.source.is_outdated:
                 return False
             return all(has_room(state, lane) for lane in list_lanes(wish, link)[1:])
 

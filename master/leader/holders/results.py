@@ -156,7 +156,8 @@ def _examine_group(state: Copies, job: JobRecord, holders: Holders) -> _Examinat
     source = links[0]
     traffic = Traffic.RESULTS if job.ended_at_ms is None else Traffic.REPAIRS
     size = state.registry.jobs.attempts.unstored.get(name, Counter[Holders]()).get(holders, 0)
-    wish = Wish(job, holders, source, Lane(traffic, source.agent_id, job.owner), size)
+    lane = Lane(traffic, source.agent_id, job.owner)
+    wish = Wish(job, holders, source, lane, size, needs_same_release=True)
     if transfer := memory.find(name, source.agent_id):
         return _judge(state, wish, transfer.target_link)
     if traffic is Traffic.REPAIRS and source.agent_id in state.traffic.audits:

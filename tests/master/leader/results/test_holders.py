@@ -206,6 +206,17 @@ def test_a_drain_waits_only_for_results_that_no_staying_agent_has(copied):
     assert count_awaited(copied, "a2") == 0
 
 
+def test_a_copy_waits_until_its_target_is_upgraded(cluster):
+    cluster.join("a2")
+    cluster.leader.state.agents.link_of["a2"].is_outdated = True
+    cluster.compute(constraints=ON_A1)
+    assert not cluster.copy()
+    assert (cluster.state(), cluster.cause()) == ("done", Cause.NO_TARGET)
+    cluster.join("a2")
+    await_repair(cluster)
+    assert cluster.holders() == {"a1+a2"}
+
+
 def test_stored_results_get_no_copy(cluster):
     cluster.join("a2")
     cluster.submit(results="s3://bucket")
