@@ -44,8 +44,8 @@ _RECONFIGURATION = _RAFT | {"trimast.replication.reconfiguration"}
 _CLIENTS = _SHARED | {"trimast.framework", "trimast.jobs", "trimast.local"}
 
 _AGENT_PARTS = (
-    *("core", "sandbox", "packs", "results", "environments", "auth", "checkpoints", "runtime"),
-    *("disk", "mesos", "server"),
+    *("core", "sandbox", "packs", "ranges", "results", "environments", "auth", "checkpoints"),
+    *("runtime", "disk", "mesos", "server"),
 )
 """The directories of the agent above the launcher. Each may import only those before it."""
 _AGENT_BASE = _SHARED | {

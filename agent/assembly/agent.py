@@ -246,6 +246,7 @@ class RunningAgent:
             uploader=self._execution.uploader,
             manifests=self._execution.manifests,
             holder=self._storage.holder,
+            settler=self._storage.settler,
             seal=self._storage.seal,
             disk_limits=disk_limits,
             volumes=self._execution.volumes,
@@ -385,6 +386,7 @@ class RunningAgent:
         await self._storage.checkpoints.close()
         await self._storage.holder.close()
         await self._execution.manifests.close()
+        self._storage.settler.close()
         await self._storage.sealer.close()
         await self._storage.fetcher.close()
         self._execution.volumes.close()

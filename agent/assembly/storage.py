@@ -19,6 +19,7 @@ from trimast.agent.packs.holder import Holder
 from trimast.agent.packs.reader import Reader
 from trimast.agent.packs.sealer import Sealer
 from trimast.agent.packs.store import PackStore
+from trimast.agent.ranges.settler import Settler
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
@@ -130,6 +131,7 @@ class Storage:
         self.store = PackStore(context.work_dir.packs)
         self.reader = Reader(self.sandboxes, self.store, self.logs.lock, self.conversion.convert)
         self.sealer = Sealer(self.store, self.logs.lock)
+        self.settler = Settler(self.sandboxes, self.store, context.submit)
         self.finished = FinishedSandboxes(
             self.sandboxes, self.sealer, context.link.find_running, context.registry
         )

@@ -137,6 +137,7 @@ def inventory(state: AgentState) -> tuple[HeldTask, ...]:
     return tuple(
         HeldTask(task.key.framework_id, task.key.task_id, task.fence)
         for task in state.tasks.values()
+        if not state.is_unannounced(task)
     )
 
 

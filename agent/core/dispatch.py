@@ -67,6 +67,7 @@ from trimast.agent.core.state import (
     ExecutorEndWritten,
     IdWritten,
     ReportsWritten,
+    SettlementWritten,
     Stamps,
     StartAllowed,
 )
@@ -77,14 +78,13 @@ from trimast.agent.core.tasks.checks import (
     on_set_time_limit,
     on_time_up,
 )
+from trimast.agent.core.tasks.cuts import cut_range
 from trimast.agent.core.tasks.exceeded_limits import on_disk_exceeded
 from trimast.agent.core.tasks.exits import (
     on_disk_was_full,
     on_exit_observed,
     on_omitted_file_read,
-    on_process_exited,
     on_process_missing,
-    on_process_vanished,
 )
 from trimast.agent.core.tasks.kill import (
     kill_broken_groups,
@@ -100,6 +100,12 @@ from trimast.agent.core.tasks.launch import (
     on_start_failed,
     on_start_postponed,
     start,
+)
+from trimast.agent.core.tasks.ranges import (
+    on_process_ended,
+    on_range_cut,
+    on_settlement_written,
+    redirect_to_heir,
 )
 from trimast.agent.core.tasks.reports import (
     on_reports_acknowledged,
@@ -154,11 +160,12 @@ class Agent(Struct):
     stamps: Stamps
 
     def handle(self, event: ev.AgentEvent, now_ms: int) -> list[AgentEffect]:
+        event = redirect_to_heir(self.state, event)
         if hold_exit(self.state, event):
             return []
         effects = self._react(event, now_ms)
         for held_exit in release_exits(self.state):
-            effects += self._react(held_exit, now_ms)
+            effects += self._react(redirect_to_heir(self.state, held_exit), now_ms)
         effects += kill_broken_groups(self.state, self.stamps, now_ms)
         effects += watch_idle_executors(self.state, now_ms)
         effects += resize_executors(self.state)
@@ -209,16 +216,16 @@ class Agent(Struct):
                 return on_executor_ended(state, executor, event, stamps)
             case ev.StartFailed():
                 return on_start_failed(state, event, stamps)
-            case ev.ProcessExited():
-                return on_process_exited(state, event, stamps)
+            case ev.ProcessExited() | ev.ProcessVanished():
+                return on_process_ended(state, event, stamps, now_ms)
+            case ev.RangeCut():
+                return on_range_cut(state, event)
             case ev.UploadDelayed():
                 return on_upload_delayed(state, event, stamps)
             case ev.UploadEnded():
                 return on_upload_ended(state, event, stamps)
             case ev.CheckpointTaken():
                 return on_checkpoint_taken(state, event, stamps)
-            case ev.ProcessVanished():
-                return on_process_vanished(state, event, stamps)
             case ev.ProcessMissing():
                 return on_process_missing(state, event, stamps)
             case ev.DiskExceeded():
@@ -271,6 +278,8 @@ def _on_records_written(
                     task.stream.mark_written(consequence.sequence)
                     if not waits_for_next_report(state, task, now_ms):
                         to_send[task.key] = task
+            case SettlementWritten():
+                effects += on_settlement_written(state, consequence, stamps, now_ms)
             case EpochWritten():
                 effects += on_epoch_written(state, consequence, stamps, now_ms)
             case IdWritten():
@@ -304,6 +313,9 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
             case TimerKind.COMPLETION:
                 assert isinstance(timer.key, TaskKey)
                 effects += on_time_up(state, state.tasks[timer.key], stamps, now_ms)
+            case TimerKind.CUT:
+                assert isinstance(timer.key, TaskKey)
+                effects += cut_range(state, state.tasks[timer.key])
             case TimerKind.HEALTH_CHECK:
                 assert isinstance(timer.key, TaskKey)
                 effects += on_probe_due(state, state.tasks[timer.key], ProbePurpose.HEALTH, now_ms)
@@ -431,7 +443,7 @@ def _execute(
         case ev.UnreadableOrder() as order:
             return _execute_remainder(state, event, order, stamps, now_ms)
         case ReportsTaken() as order:
-            return on_reports_acknowledged(state, order)
+            return on_reports_acknowledged(state, order, now_ms)
         case ev.RunTasks() | ev.KillTasks() | ev.PauseTasks() if not is_registered:
             return [RefuseOrder(OrderRefusal.NOT_WELCOMED, event.epoch)]
         case ev.RunTasks() as order:

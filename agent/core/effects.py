@@ -26,9 +26,10 @@ from trimast.model.agent_link import (
     WriteManifest,
 )
 from trimast.model.checks import Probe
-from trimast.model.ids import JOBS, AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
+from trimast.model.ids import JOBS, AgentId, ExecutorId, ExecutorKey, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.jobs.ranges import Follower
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resource_kind import VolumeName
 from trimast.model.resources import Resources
@@ -63,13 +64,13 @@ class StartProcess(Value):
 
     Attributes:
         group: Tasks with the same group and fence share a directory.
-        predecessor: The launch that must succeed first, or None to start immediately.
         gpus: The indexes of the GPUs assigned to the process.
         is_executor: True for an executor, whose tasks may get more GPUs later.
         results: The job's `outputs` and store, or None if it has neither.
         owner: The user who started the job or framework, whose results the task may fetch.
         inputs: The results of other jobs to download first.
         volume_directories: Where the volumes of `options.mounts` are. The runtime fills it in.
+        followers: The further members, if the task is a range.
     """
 
     agent_id: AgentId
@@ -78,7 +79,6 @@ class StartProcess(Value):
     task: TaskInfo
     user: str
     group: ExecutorId | None = None
-    predecessor: LaunchId | None = None
     gpus: tuple[str, ...] = ()
     is_executor: bool = False
     results: ResultPlan | None = None
@@ -89,6 +89,7 @@ class StartProcess(Value):
     volume_directories: tuple[str, ...] = ()
     checkpoint: CheckpointPlan | None = None
     needs_lease: bool = False
+    followers: tuple[Follower, ...] = ()
 
     def has_uri(self, path: str) -> bool:
         """Return whether the task of a job fetches a file to this path."""
@@ -222,6 +223,33 @@ class LimitUpload(Value):
     left_ms: int
 
 
+class CutRange(Value):
+    """Let a runner start nothing more, and seal what it has finished. `RangeCut` follows.
+
+    Repeating this has the same result.
+
+    Attributes:
+        start_ticks: When its process has started, or 0 if that is unknown.
+        has_exited: Whether its process is gone.
+    """
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    followers: tuple[int, ...]
+    start_ticks: int
+    has_exited: bool
+
+
+class AssignSandbox(Value):
+    """Let the sandbox of a range belong to one member from now on. This may be repeated."""
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    heir: TaskKey
+
+
 class ReleaseSandbox(Value):
     """Allow garbage collection of a sandbox, because the masters know that its task finished.
 
@@ -327,6 +355,8 @@ AgentEffect = (
     | TakeCheckpoint
     | FetchCheckpoint
     | FetchResults
+    | CutRange
+    | AssignSandbox
     | ReleaseSandbox
     | ExitAgent
     | LinkVolumes

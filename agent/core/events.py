@@ -3,7 +3,7 @@
 from enum import StrEnum
 
 from trimast.agent.core.executor_messages import ExecutorStatus
-from trimast.agent.core.tasks.task import FullDisk, OverDisk, ProbePurpose
+from trimast.agent.core.tasks.task import FullDisk, OverDisk, ProbePurpose, Settlement
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import BrokenGpu, HeldVolume
@@ -134,6 +134,14 @@ class ExitObserved(Value):
     fence: int
 
 
+class RangeCut(Value):
+    """The response to `CutRange`. The results in the settlement are durable."""
+
+    key: TaskKey
+    fence: int
+    settlement: Settlement
+
+
 class ProcessPaused(Value):
     """All processes of a task were paused, or resumed if `paused` is False."""
 
@@ -167,7 +175,7 @@ class StartFailed(Value):
     """The process could not start. No other event about it follows.
 
     Attributes:
-        is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
+        is_revoked: True if the start was cancelled.
         is_declined: True if the task is not at fault, and may start later or on another agent.
         start_error: None if the launcher has reported no cause.
     """
@@ -427,6 +435,7 @@ AgentEvent = (
     | ProcessStarted
     | ImageIdentified
     | ExitObserved
+    | RangeCut
     | ProcessPaused
     | ProcessFrozen
     | StartPostponed

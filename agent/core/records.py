@@ -42,7 +42,7 @@ class EpochSeen(Value, tag=True):
 class TaskAccepted(Value, tag=True):
     """A new task. The record is on disk before the task is started.
 
-    It is written again when the time limit changes.
+    It is written again when the time limit changes, and with the settlement of a range.
 
     Attributes:
         settled: The sequence number up to which all of the task's reports are acknowledged.

@@ -14,7 +14,7 @@ from trimast.agent.core.effects import AgentEffect, FindProcess, OpenLink
 from trimast.agent.core.executors.executor import Executor
 from trimast.agent.core.state import AgentRules, AgentState
 from trimast.agent.core.tasks.reports import forget
-from trimast.agent.core.tasks.task import Kill, Phase, Task, UpdateStream
+from trimast.agent.core.tasks.task import Kill, Phase, RangeStage, Task, UpdateStream
 from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate
@@ -67,7 +67,7 @@ def _find(state: AgentState, task: Task, process: rec.ProcessSpawned | None) -> 
     assert state.agent_id is not None
     task.phase = Phase.RECOVERING
     if process is None:
-        return FindProcess(state.agent_id, task.key, task.fence)
+        return FindProcess(state.agent_id, *task.process)
     task.pid = process.pid
     task.start_ticks = process.start_ticks
     task.boot_id = process.boot_id
@@ -75,7 +75,7 @@ def _find(state: AgentState, task: Task, process: rec.ProcessSpawned | None) -> 
     task.state = TaskState.RUNNING
     return FindProcess(
         agent_id=state.agent_id,
-        key=task.key,
+        key=task.process.key,
         fence=task.fence,
         pid=process.pid,
         start_ticks=process.start_ticks,
@@ -155,16 +155,20 @@ def _replay_accepted(state: AgentState, record: rec.TaskAccepted) -> None:
     if state.ended.get(record.key, 0) >= record.fence:
         return
     held = state.tasks.get(record.key)
-    if held is not None and held.fence == record.fence:  # Its time limit may have changed.
-        held.metadata = replace(held.metadata, watch=record.metadata.watch)
+    if held is not None and held.fence == record.fence:  # Only these two fields change.
+        settlement = record.metadata.settlement or held.metadata.settlement
+        held.metadata = replace(held.metadata, watch=record.metadata.watch, settlement=settlement)
     if held is not None and held.fence >= record.fence:
         return
     if held is not None:
         forget(state, held)
     stream = UpdateStream(newest=record.settled, written=record.settled)
-    state.tasks[record.key] = Task(
-        record.key, record.fence, Phase.ACCEPTED, metadata=record.metadata, stream=stream
-    )
+    task = Task(record.key, record.fence, Phase.ACCEPTED, metadata=record.metadata, stream=stream)
+    state.tasks[record.key] = task
+    if task.metadata.followers:
+        task.range_stage = RangeStage.OPEN
+    elif task.metadata.host_id:
+        state.heirs[task.process] = task.key
 
 
 def _replay_executor(state: AgentState, record: rec.ExecutorAccepted) -> None:

@@ -6,7 +6,7 @@ from trimast.agent.core.effects import AgentEffect, ExitAgent
 from trimast.agent.core.events import StopRequested
 from trimast.agent.core.executors.shutdown import shut_down
 from trimast.agent.core.state import AgentState, PendingStop, Stamps
-from trimast.agent.core.tasks.kill import grace_of, kill_task, revoke
+from trimast.agent.core.tasks.kill import grace_of, kill_task
 from trimast.agent.core.tasks.reports import write_everything
 from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.core.timers import Timer, TimerKind
@@ -71,8 +71,6 @@ def begin_stopping(
         if task.is_live and (end_tasks or task.metadata.ends_with_agent):
             grace_ms = _stop_grace_ms(state, task, end_tasks=end_tasks)
             effects += kill_task(state, task, grace_ms, stamps, now_ms, reports_killed=False)
-        elif task.is_live and task.predecessor is not None:
-            effects += revoke(state, task, stamps)
     return effects
 
 

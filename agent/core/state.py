@@ -20,7 +20,7 @@ from trimast.model.accounts import UnixAccount
 from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation
 from trimast.model.agent_link import DEFAULT_GRACE_MS, LinkId
 from trimast.model.framework import FrameworkInfo
-from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, MasterId, TaskKey
+from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, LaunchId, MasterId, TaskKey
 from trimast.model.jobs.choices import STOP_GRACE_S
 from trimast.model.value import Value
 
@@ -133,7 +133,19 @@ class ExecutorEndWritten(Value):
     fence: int
 
 
-Consequence = EpochWritten | IdWritten | StartAllowed | ReportsWritten | ExecutorEndWritten
+class SettlementWritten(Value):
+    key: TaskKey
+    fence: int
+
+
+Consequence = (
+    EpochWritten
+    | IdWritten
+    | StartAllowed
+    | ReportsWritten
+    | ExecutorEndWritten
+    | SettlementWritten
+)
 """What the core does once a batch of records is on disk."""
 
 
@@ -160,6 +172,8 @@ class AgentState:
         job_volumes: Whether each named volume exists, if that has changed since the start.
         held_orders: Orders whose epoch is not on disk yet.
         held_exits: Exits whose cause is not known yet; see `agent/core/exit_hold.py`.
+        range_exits: The exits of ranges that wait for their settlement.
+        heirs: The task that has inherited the process of a range; see `tasks/ranges.py`.
         tasks: Live tasks, and finished tasks with unacknowledged reports, oldest first.
         executors: Each executor, from its first task until its process exits.
         frameworks: The frameworks that sent tasks since the agent started, newest last.
@@ -193,6 +207,8 @@ class AgentState:
     link: Link | None = None
     held_orders: deque[OrderReceived] = field(default_factory=deque)
     held_exits: list[ProcessExited | ProcessVanished] = field(default_factory=list)
+    range_exits: dict[TaskKey, ProcessExited | ProcessVanished] = field(default_factory=dict)
+    heirs: dict[LaunchId, TaskKey] = field(default_factory=dict)
     tasks: dict[TaskKey, Task] = field(default_factory=dict)
     executors: dict[ExecutorKey, Executor] = field(default_factory=dict)
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
@@ -228,6 +244,13 @@ class AgentState:
         if metadata.incarnation:
             return metadata.incarnation != self.incarnation.id
         return metadata.boot_id != self.info.boot_id
+
+    def is_unannounced(self, task: Task) -> bool:
+        """Return whether a task is an heir of which the masters may know nothing yet."""
+        if not task.metadata.host_id:
+            return False
+        host = self.tasks.get(task.process.key)
+        return host is not None and host.fence == task.fence
 
     @property
     def is_ending_tasks(self) -> bool:

@@ -19,6 +19,7 @@ class TimerKind(StrEnum):
     HELD_REPORTS = "held_reports"
     DEFERRED = "deferred"
     COMPLETION = "completion"
+    CUT = "cut"
     HEALTH_CHECK = "health_check"
     CHECK = "check"
     EXECUTOR_SUBSCRIPTION = "executor_silent"

@@ -150,7 +150,7 @@ class FinishedSandboxes:
             if record.stage is Stage.OPEN and not record.has_partial_files:
                 self._sealer.seal_soon(record)
                 self._awaiting_seal[sandbox] = False
-            elif record.stage is Stage.SEALED:
+            elif record.is_disposable:
                 self._awaiting_seal[sandbox] = False
             else:
                 started += self._schedule(sandbox, _choose_first_visit(sandbox))
@@ -170,12 +170,12 @@ class FinishedSandboxes:
             if record.is_forgotten:
                 continue
             # The stage comes first: a reader that arrives after this check takes the pack.
-            if record.stage is not Stage.SEALED or record.reader_count or sandbox.visit is not None:
+            if not record.is_disposable or record.reader_count or sandbox.visit is not None:
                 if not is_measured and self._sealer.has_failed(record):
                     started += self._schedule(sandbox, _choose_first_visit(sandbox))
                     is_measured = True
                 self._awaiting_seal[sandbox] = is_measured
-            elif record.has_scratch:
+            elif record.has_scratch and record.stage is Stage.SEALED:
                 started += self._schedule(sandbox, Kind.STORED)
             else:
                 self._drop(sandbox)
@@ -211,7 +211,7 @@ class FinishedSandboxes:
                 is_recent = min(age_ms, now_ms - sandbox.job.seen_unfinished_ms) < READ_GRACE_MS
             is_busy = visit is not None or self._awaiting_seal.get(sandbox) is False
             kind = Kind.PINNED if is_busy else _classify(sandbox)
-            if is_busy and record.stage is Stage.SEALED:
+            if is_busy and record.is_disposable:
                 kind = Kind.TRASH
             yield FileGroup(
                 key=sandbox,

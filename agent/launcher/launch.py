@@ -149,7 +149,7 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str, *, errors: int) ->
         boot_id=boot_id,
         directory=order.directory,
         cgroup=order.cgroup,
-        has_new_cgroup=not order.has_used_cgroup,
+        has_new_cgroup=True,
         survives_oom=order.survives_oom,
         started_s=time.clock_gettime(time.CLOCK_BOOTTIME),
         is_reported=False,

@@ -36,7 +36,7 @@ class LaunchPhase(StrEnum):
     FAILED = "failed"
     """The process could not be started."""
     REVOKED = "revoked"
-    """The launch was waiting for a predecessor, and will not start."""
+    """The launch was cancelled, and will not start."""
     VANISHED = "vanished"
     """The process is gone, and its exit status is unknown."""
     UNKNOWN = "unknown"
@@ -176,10 +176,9 @@ class StartTask(Value, tag=True):
         terminal, bridge, loopback: None for a task without one.
         own_shm: True for a private /dev/shm, if the launcher can provide it.
         own_tmp: A directory to mount as /tmp and /var/tmp if possible, or "" for none.
-        predecessor: The launch that must succeed first, or None to start immediately.
+        predecessor, has_used_cgroup: Unused. They keep the positions of the later fields.
         streams: None for a task that has no input, and writes only to `stdout` and `stderr`.
         is_proxy: True if the program only waits for the task's processes, as `podman run` does.
-        has_used_cgroup: Set by the launcher if an earlier task has used `cgroup`.
         rss_bytes: The value of RLIMIT_RSS, or 0 to keep the launcher's.
         oom_score_adj: The value to which its OOM score adjustment is raised.
         cwd: Its working directory, or "" for `directory`.
@@ -229,7 +228,7 @@ class StartTask(Value, tag=True):
 
 
 class CancelStart(Value, tag=True):
-    """Do not start a launch that has not started yet, nor any that is prefetched behind it."""
+    """Do not start a launch that has not started yet."""
 
     launch: LaunchId
 

@@ -5,11 +5,9 @@ for the main process are used, which include the descendants that it has waited 
 """
 
 import contextlib
-import os
 import time
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.launcher.cgroups.interface import Groups
@@ -24,23 +22,9 @@ _RSS_ERROR_BYTES: Final = 2 * 1024 * 1024
 """The kernel counts the memory of a process only approximately."""
 
 
-class _Counters(Struct):
-    """The counters of a cgroup, which consecutive tasks may share.
-
-    Attributes:
-        peak_file: The open file with the peak. In v2, a reset applies only to that descriptor.
-        peak_bytes, cpu_us: The values when the previous task exited; 0 after a reset.
-    """
-
-    peak_file: int
-    peak_bytes: int = 0
-    cpu_us: int = 0
-
-
 class Meter:
     def __init__(self, groups: Groups) -> None:
         self._groups = groups
-        self._counters: dict[str, _Counters] = {}
         self._launcher_bytes = 0
 
     def measure(self, launch: Launch, *, has_just_exited: bool) -> Totals:
@@ -69,19 +53,6 @@ class Meter:
                 cpu_ms = max(launch.totals.cpu_ms, ticks * _TICK_MS)
                 launch.totals = replace(launch.totals, cpu_ms=cpu_ms)
 
-    def reset(self, cgroup: str) -> None:
-        """Prepare for the next task in a cgroup. Before Linux 6.12, v2 cannot reset the peak."""
-        counters = self._counters.get(cgroup)
-        if counters is not None and counters.peak_file != -1:
-            with contextlib.suppress(OSError):
-                os.pwrite(counters.peak_file, b"0", 0)
-                counters.peak_bytes = 0
-
-    def release(self, cgroup: str) -> None:
-        counters = self._counters.pop(cgroup, None)
-        if counters is not None and counters.peak_file != -1:
-            os.close(counters.peak_file)
-
     def _exceeds_launcher(self, peak_bytes: int) -> bool:
         """Return whether a process has reached its peak itself. It starts with the launcher's."""
         if peak_bytes > self._launcher_bytes:
@@ -91,25 +62,17 @@ class Meter:
     def _read_cgroup(self, launch: Launch) -> tuple[int | None, int | None]:
         """Return the task's peak in bytes and its CPU time in microseconds, each if known."""
         name = launch.cgroup
-        counters = self._counters.get(name)
-        if counters is None and (not name or not launch.has_new_cgroup):
-            return None, None  # Only an earlier launcher knew what the predecessors have used.
+        if not name or not launch.has_new_cgroup:
+            return None, None  # The counters may include what other tasks have used.
         try:
-            if counters is None:
-                counters = self._counters[name] = _Counters(self._groups.open_peak(name))
-            peak = 0
-            if counters.peak_file != -1:
-                peak = int(os.pread(counters.peak_file, 32, 0))
+            peak_bytes = 0
+            if (file := self._groups.open_peak(name)) != -1:
+                with open(file, "rb", buffering=0) as peak:
+                    peak_bytes = int(peak.read(32))
             has_container = launch.order is not None and launch.order.is_proxy
-            cpu_us = self._groups.cpu_us(name, has_container=has_container)
+            return peak_bytes or None, self._groups.cpu_us(name, has_container=has_container)
         except OSError:
             return None, None
-        # In a reused cgroup, the counters may include what the task's predecessors have used.
-        task_peak = peak if peak > counters.peak_bytes else None
-        task_cpu_us = None if cpu_us is None else cpu_us - counters.cpu_us
-        counters.peak_bytes = peak
-        counters.cpu_us = cpu_us or 0
-        return task_peak, task_cpu_us
 
 
 def _measure_run_ms(launch: Launch) -> int:

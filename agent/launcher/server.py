@@ -20,7 +20,6 @@ from trimast.agent.launcher.launch import RECORDS_DAMAGED, Launch, report_of
 from trimast.agent.launcher.leases import Leases
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import BadMessage, LaunchPhase, Order, Report, TaskReport
-from trimast.agent.launcher.prefetch import PrefetchQueues, has_succeeded
 from trimast.agent.launcher.supervisor import Supervisor
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.agent.launcher.unix_sockets import shorten_socket_path
@@ -67,7 +66,6 @@ class Launcher:
         self._leases = Leases(journal, self._supervisor)
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
-        self._prefetched = PrefetchQueues()
         self._outbox = Outbox()
         self._disconnected_since_s = time.monotonic()
         self._shutdown_deadline_s: float | None = None
@@ -97,14 +95,13 @@ class Launcher:
             self._start_batch()
             self._supervisor.check_running()
             self._supervisor.kill_leftovers()
-            while ended := self._supervisor.read_exits():  # Repeat for failed starts.
-                self._start_successors(ended)
+            self._supervisor.read_exits()
+            self._supervisor.record_exits()
             self._journal.shrink(self._supervisor.launches)
             self._send_due(seen_s)
             self._flush()
         self._send_due(math.inf)
         self._flush()
-        self._supervisor.remove_free_slots()
         self._cgroups.close()
         if self._agent is not None:
             self._agent.close()
@@ -154,7 +151,6 @@ class Launcher:
             # Its unread orders are void: the new agent asks for the state of every task.
             self._disconnect("another agent has connected")
         self._to_start.clear()
-        self._prefetched.clear()
         self._agent = AgentConnection(connection)
         self._is_detached = False
         self._selector.register(connection, selectors.EVENT_READ, self._agent)
@@ -244,7 +240,6 @@ class Launcher:
                 self._is_detached = True
             case msg.Shutdown():
                 self._to_start.clear()
-                self._prefetched.clear()
                 self._execs.kill_all()
                 self._shutdown_deadline_s = time.monotonic() + END_WAIT_S
                 self._supervisor.kill_all()
@@ -276,61 +271,16 @@ class Launcher:
         """Queue a launch, unless this order is a duplicate."""
         known = self._supervisor.launches.get(order.launch)
         if known is None and self._shutdown_deadline_s is None:
-            self._enqueue_start(order)
+            self._to_start.append(order)
         elif known is not None and known.is_reported:
             self._send(report_of(known))
 
-    def _enqueue_start(self, order: msg.StartTask) -> None:
-        if order.predecessor is None:
-            self._to_start.append(order)
-            return
-        predecessor = self._supervisor.launches.get(order.predecessor)
-        is_starting = any(queued.launch == order.predecessor for queued in self._to_start)
-        if (
-            is_starting
-            or order.predecessor in self._prefetched
-            or (predecessor is not None and predecessor.is_live)
-        ):
-            self._prefetched.add(order)
-        elif self._prefetched.is_abandoned(order.predecessor):
-            self._revoke([order.launch])
-        elif predecessor is None or has_succeeded(predecessor):
-            self._to_start.append(order)
-        else:
-            self._revoke([order.launch])
-
     def _cancel_start(self, launch: LaunchId) -> None:
         """Revoke a launch that has not started. After a hang, it may have run elsewhere already."""
-        if launch in self._supervisor.launches:
-            return
-        self._prefetched.abandon(launch)  # Also if its order has never arrived here.
-        if any(order.launch == launch for order in self._to_start):
+        is_queued = any(order.launch == launch for order in self._to_start)
+        if is_queued and launch not in self._supervisor.launches:
             self._to_start = [order for order in self._to_start if order.launch != launch]
-            self._revoke([launch, *self._prefetched.remove_successors(launch)])
-        else:
-            self._revoke(self._prefetched.cancel(launch))
-
-    def _start_successors(self, ended: list[Launch]) -> None:
-        """Record these exits, and start the tasks that were waiting for them."""
-        due, revoked = self._prefetched.take_next(ended)
-        starting: list[msg.StartTask] = []
-        for order in due:
-            if not self._leases.can_start(order):
-                self._to_start.append(order)
-                continue
-            assert order.predecessor is not None
-            self._outbox.record_successor(order.predecessor, order.launch)
-            starting.append(self._leases.grant(order))
-        # Record first: a reused cgroup must not have two live launches in the journal.
-        self._supervisor.record_exits()
-        if starting:
-            self._supervisor.start_all(starting)
-        self._revoke(revoked)
-
-    def _revoke(self, launches: list[LaunchId]) -> None:
-        for name in launches:
-            self._prefetched.abandon(name)
-            self._send(report_of(Launch(name, msg.LaunchPhase.REVOKED)))
+            self._send(report_of(Launch(launch, msg.LaunchPhase.REVOKED)))
 
     def _start_batch(self) -> None:
         orders: dict[LaunchId, msg.StartTask] = {}
@@ -370,7 +320,6 @@ class Launcher:
             if launch.is_reported:
                 self._send(report_of(launch))
             return
-        self._prefetched.abandon(order.launch)
         if self._journal.damage:
             # The damaged record may have been the one of this task.
             launch = Launch(order.launch, msg.LaunchPhase.VANISHED, reason=RECORDS_DAMAGED)
@@ -463,10 +412,8 @@ class AgentConnection:
         self.connection.close()
 
 
-# Non-urgent reports are delayed, so that many share one fsync and one wakeup of the agent. An exit
-# is not urgent if a prefetched task has already taken over, because no core is idle meanwhile. Nor
-# is the start of a job's task: if it exits quickly, its exit report replaces its start report,
-# which saves the masters a commit. All other reports are sent immediately.
+# The start of a job's task is reported with a delay. If the task exits quickly, its exit report
+# replaces its start report, which saves the masters a commit. All other reports are sent at once.
 
 DELAY_S: Final = 0.02
 
@@ -478,30 +425,24 @@ class Outbox:
         self._reports: list[Report] = []
         self._starts: dict[LaunchId, tuple[float, Report]] = {}
         """The delayed start reports and their due times by launch, earliest first."""
-        self._may_wait: set[tuple[LaunchId, LaunchPhase]] = set()
+        self._may_wait: set[LaunchId] = set()
         self._due_s = 0.0
 
     def record_start(self, launch: LaunchId) -> None:
         """Record that a launch is about to start, and that its report may be delayed."""
-        self._may_wait.add((launch, LaunchPhase.RUNNING))
-
-    def record_successor(self, ended: LaunchId, successor: LaunchId) -> None:
-        """Record that `successor` is about to replace `ended`, so their reports may be delayed."""
-        self._may_wait |= {(ended, LaunchPhase.ENDED), (successor, LaunchPhase.RUNNING)}
+        self._may_wait.add(launch)
 
     def add(self, report: Report, now_s: float) -> None:
-        may_wait = False
         if isinstance(report, TaskReport):
             name = report.launch
-            may_wait = (name, report.phase) in self._may_wait
-            self._may_wait -= {(name, report.phase), (name, LaunchPhase.RUNNING)}
+            may_wait = name in self._may_wait and report.phase is LaunchPhase.RUNNING
+            self._may_wait.discard(name)
             self._starts.pop(name, None)
-            if may_wait and report.phase is LaunchPhase.RUNNING:
+            if may_wait:
                 self._starts[name] = now_s + DELAY_S, report
                 return
         self._reports.append(report)
-        if not may_wait:
-            self._due_s = 0.0
+        self._due_s = 0.0
 
     def next_s(self) -> float | None:
         """Return when the next report is due, or None if there is none."""

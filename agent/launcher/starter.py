@@ -11,7 +11,6 @@ from trimast.agent.launcher.mount_namespaces import MountNamespaces
 from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.agent.launcher.own_networks import OwnNetworks
 from trimast.agent.launcher.proc_stat import boot_id
-from trimast.agent.launcher.slots import Slots
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 
 
@@ -19,7 +18,6 @@ class Starter:
     """Provides the cgroup and the network of each task, and forks its process.
 
     Attributes:
-        slots: The reusable slots of the tasks that it has started.
         networks: The networks of those with a loopback of their own.
     """
 
@@ -29,7 +27,6 @@ class Starter:
         self._namespaces = MountNamespaces()
         self.can_mount = self._namespaces.can_mount
         self.can_mount_sandbox = self.can_mount and _create_mount_point()
-        self.slots = Slots(cgroups)
         self.networks = OwnNetworks()
         self._forker = Forker(
             boot_id(), cgroups.enter, self._namespaces.choose_mounts, self.networks.find
@@ -45,7 +42,7 @@ class Starter:
         to_fork: list[StartTask] = []
         for order in orders:
             try:
-                order = self.slots.place(order)
+                self._cgroups.create(order)
             except (OSError, ValueError) as error:
                 failure = StartFailure.from_error(error, "its cgroup cannot be created: ")
                 launches.append(_failed_launch(order, failure))
@@ -69,7 +66,6 @@ class Starter:
 
     def _give_up(self, order: StartTask, error: Exception) -> Launch:
         """Remove the cgroup of a task that has no process, and return its launch."""
-        self.slots.give_up(order.launch)
         self._cgroups.discard(order)
         return _failed_launch(order, StartFailure.from_error(error))
 

@@ -57,7 +57,7 @@ class Stop:
         stats = {pid: stat for pid in set(pids) if (stat := stat_of(pid)) is not None}
         for pid, stat in stats.items():
             program = _read_program(pid)
-            is_wrapper = program in _SHELLS or _is_fork_of_launcher(pid, stats)
+            is_wrapper = program in _SHELLS or _is_runner(pid) or _is_fork_of_launcher(pid, stats)
             process = _Process(pid, int(stat[START_TICKS]), spares_workers and not is_wrapper)
             if spares_workers and program == b"tee":
                 # The signal would break the program's output. It exits at the end of that output.
@@ -117,6 +117,15 @@ def _is_fork_of_launcher(pid: int, stats: Mapping[int, Sequence[bytes]]) -> bool
         if pid not in stats:
             break
     return True
+
+
+def _is_runner(pid: int) -> bool:
+    """Return whether a process is the runner of a range, which blocks signals like a relay."""
+    try:
+        with open(f"/proc/{pid}/comm", "rb") as file:
+            return file.read() == b"trimast-runner\n"
+    except OSError:
+        return False
 
 
 def _read_program(pid: int) -> bytes:

@@ -6,7 +6,6 @@ the agent learns of it.
 
 import contextlib
 import errno
-import math
 import os
 import selectors
 import signal
@@ -84,7 +83,6 @@ class Supervisor:
         self.can_mount_sandbox = self._starter.can_mount_sandbox
         self.list_commands: Callable[[LaunchId], list[int]] = lambda _launch: []
         """Returns the pids of the commands that run inside a task."""
-        self._slots = self._starter.slots
         self._networks = self._starter.networks
         self._orphans = Orphans(journal.directory)
         self._exiting: list[Launch] = []
@@ -108,9 +106,7 @@ class Supervisor:
         if self._lingering or any(stop.has_waiting for stop in self._stops.values()):
             return time.monotonic() + LINGER_POLL_S
         times_s = [self._networks.due_s]
-        if not self.live:
-            times_s.append(self._slots.due_s)
-        elif self._cgroups.kind != PROCESS:
+        if self.live and self._cgroups.kind != PROCESS:
             times_s.append(self._oom_kills.due_s)
         return min((due_s for due_s in times_s if due_s is not None), default=None)
 
@@ -134,7 +130,7 @@ class Supervisor:
         """Watch a task that only the agent has a record of."""
         launch.cgroup = self._cgroups.existing(launch.cgroup)
         if not launch.cgroup and launch.boot_id == self._boot_id and is_same_process(launch):
-            launch.cgroup = self._cgroups.of_process(launch.pid)  # Reused from a predecessor.
+            launch.cgroup = self._cgroups.of_process(launch.pid)  # It may have another name.
         self.launches[launch.name] = launch
         self._journal.append([started_record(launch)])
         self._watch(launch)
@@ -195,7 +191,6 @@ class Supervisor:
         launch = self.launches.get(order.launch)
         if launch is None or not launch.is_live:
             return
-        self._slots.give_up(launch.name)
         if order.mark and not launch.mark:
             # Record the mark before sending the signal. Otherwise a crash in between could make the
             # task appear to have exited by itself.
@@ -234,7 +229,6 @@ class Supervisor:
         launch = self.launches.get(name)
         if launch is None or not launch.is_live or not self._is_ours(launch):
             return
-        self._slots.give_up(name)
         try:
             self._cgroups.pause(launch, paused=paused)
         except OSError as error:
@@ -243,7 +237,6 @@ class Supervisor:
             self._send(report_of(launch))
 
     def resize(self, name: LaunchId, bounds: Bounds) -> None:
-        self._slots.give_up(name)
         self._to_resize[name] = bounds
         self.retry_resizes()
 
@@ -260,7 +253,6 @@ class Supervisor:
 
     def remove_unknown(self) -> None:
         """Remove cgroups and files that belong to no launch."""
-        self.remove_free_slots()
         known = {
             launch.cgroup
             for launch in self.launches.values()
@@ -268,9 +260,6 @@ class Supervisor:
         }
         self._cgroups.remove_unknown(known)
         self._orphans.remove_unknown(self.launches.values())
-
-    def remove_free_slots(self) -> None:
-        self._slots.remove_free(math.inf)
 
     def forget(self, names: Iterable[LaunchId]) -> None:
         records: list[Record] = []
@@ -351,14 +340,12 @@ class Supervisor:
     def _begin_exit(self, launch: Launch) -> None:
         """Read the figures of a task, which are gone once its cgroup is removed."""
         if not (launch.is_child and has_succeeded(launch.pid)):
-            self._slots.give_up(launch.name)
             launch.memory = launch.memory or self._cgroups.exceeded_memory(launch)
         launch.totals = self._cgroups.meter.measure(launch, has_just_exited=True)
         self._exiting.append(launch)
 
     def check_running(self) -> None:
         """Handle what no file descriptor reports: kills for memory, and the exits of children."""
-        self._slots.remove_free(time.monotonic())
         self._networks.close_idle(time.monotonic())
         if self.live and self._cgroups.kind != PROCESS and self._oom_kills.has_changed():
             self._kill_partial_tasks()
@@ -406,23 +393,21 @@ class Supervisor:
         self._exiting = []
         for launch in ending:
             is_reaped = launch.is_child or self._orphans.is_reaped(launch)
-            is_kept = self._slots.keep(launch)  # Only if it has had no kill for memory.
-            if launch.is_of_job and not is_kept and not launch.memory:
+            if launch.is_of_job and not launch.memory:
                 launch.memory = self._cgroups.exceeded_memory(launch)
-            if is_kept or (is_reaped and self._cgroups.kill_remaining(launch)):
+            if is_reaped and self._cgroups.kill_remaining(launch):
                 self.live -= 1
                 self._exited.append(launch)
             else:
                 self._exiting.append(launch)
 
-    def read_exits(self) -> list[Launch]:
-        """Read the exit status of the tasks that have exited, and return their launches."""
+    def read_exits(self) -> None:
+        """Read the exit status of the tasks that have exited."""
         self._kill_readers()  # The events of a task precede its exit.
         for launch in self._exited:
             self._read_exit(launch)
             self._end_placeholders(launch)
             self._networks.release(launch)
-        return list(self._exited)
 
     def record_exits(self) -> None:
         """Record and then report the exits of tasks.

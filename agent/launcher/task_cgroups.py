@@ -90,22 +90,7 @@ class TaskCgroups:
         """Return the result of `Groups.list_entries`, or [] without a name."""
         return self._groups.list_entries(name) if name else []
 
-    def try_to_resize(self, name: str, bounds: Bounds) -> bool:
-        """Return the result of `Groups.resize`, or False if it fails."""
-        try:
-            return self._groups.resize(name, bounds)
-        except OSError:
-            return False
-
-    def is_clean(self, launch: Launch, mem_bytes_max: int) -> bool:
-        """Return the result of `Groups.is_clean`, or False if it fails."""
-        try:
-            return self._groups.is_clean(launch.cgroup, mem_bytes_max)
-        except OSError:
-            return False
-
     def remove_empty(self, name: str) -> None:
-        self.meter.release(name)
         if not self._groups.remove(name):
             self._to_remove.add(name)
 
@@ -118,7 +103,6 @@ class TaskCgroups:
         """Kill a task's remaining processes and remove its cgroup. Return False to be retried."""
         if not launch.cgroup:
             return True
-        self.meter.release(launch.cgroup)
         try:
             if self._groups.remove(launch.cgroup):
                 return True  # Already empty, as almost always.
@@ -216,7 +200,6 @@ class TaskCgroups:
 
     def remove_pending(self) -> None:
         for name in list(self._to_remove):
-            self.meter.release(name)
             try:
                 if self._groups.kill_all(name) and self._groups.remove(name):
                     self._to_remove.discard(name)

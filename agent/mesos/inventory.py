@@ -74,7 +74,7 @@ class ExecutorEntry(NamedTuple):
 
     @property
     def holds_resources(self) -> bool:
-        """Whether it uses resources, which a prefetched task does not."""
+        """Whether it uses resources, which a task does not after its exit."""
         return self.is_live and (self.executor is not None or self.tasks[0].holds_resources)
 
     @property

@@ -4,7 +4,7 @@ import asyncio
 import errno
 import os
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -186,8 +186,6 @@ class LaunchFetcher:
     Args:
         on_fetched: Called with the launch, its `Prepared`, and its failure or None.
         on_postponed: Called whenever an instance waits out a transient error.
-        wait_for_turn: Waits until the predecessor of a launch cannot change their environment any
-            more. It returns False if the launch is revoked.
         store_probe: If None, stores are not tested.
         environments: None if the preparer refuses tasks with an environment.
         checkpoints: If None, tasks with a checkpoint directory fail.
@@ -201,14 +199,12 @@ class LaunchFetcher:
         on_postponed: Callable[[ev.StartPostponed], None],
         store_probe: StoreProbe | None = None,
         environments: EnvironmentProvider | None = None,
-        wait_for_turn: Callable[[StartProcess], Awaitable[bool]] | None = None,
         room: InputRoom | None = None,
         checkpoints: CheckpointDownloader | None = None,
     ) -> None:
         self._checkpoints = checkpoints
         self._room = room or InputRoom()
         self._environments = environments
-        self._wait_for_turn = wait_for_turn
         self._store_probe = store_probe
         self._fetcher = fetcher
         self._sandboxes = sandboxes
@@ -270,8 +266,6 @@ class LaunchFetcher:
                     await self._room.provide(download, run)
                 if order.options.environment is not None:
                     assert self._environments is not None
-                    if self._wait_for_turn is not None and not await self._wait_for_turn(order):
-                        return revoked_event(run)
                     start, container = prepared
                     build = partial(self._environments.provide, order, start, wait)
                     start = await self._room.provide(build, run)
@@ -325,10 +319,8 @@ class LaunchFetcher:
             raise classify_store_error(error).within(context) from None
 
     def _plan_wait(self, order: StartProcess) -> StartWait:
-        # A framework has its own retries. And a report about a prefetched instance would tell the
-        # masters that it has taken over the resources of its predecessor.
-        if order.key.framework_id != JOBS or order.predecessor is not None:
-            return NO_WAIT
+        if order.key.framework_id != JOBS:
+            return NO_WAIT  # A framework has its own retries.
         if any(wanted.is_pending for wanted in order.inputs):
             return NO_WAIT  # The job that it waits for may need its resources.
         return plan_instance_wait(LaunchId(order.key, order.fence), self._on_postponed)

@@ -182,6 +182,7 @@ class LauncherContainerizer:
             local_address=lambda: self.local_address,
             for_loopback=self.loopbacks.order,
             logs=logs,
+            knows_runners=lambda: not self.link.is_outdated,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )
@@ -195,14 +196,12 @@ class LauncherContainerizer:
         self._on_event = on_event
         self._held: dict[LaunchId, HeldTask] = {}
         self._shortages: dict[LaunchId, msg.Shortage] = {}
-        self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
         self._fetches = LaunchFetcher(
             fetcher,
             sandboxes,
             self._on_fetched,
             on_event,
-            wait_for_turn=self._wait_for_turn,
             store_probe=store_probe,
             environments=environments,
             room=room,
@@ -280,7 +279,6 @@ class LauncherContainerizer:
             )
 
     def start(self, order: StartProcess) -> None:
-        self._prefetch_queue.begin(LaunchId(order.key, order.fence))
         if has_secrets(order):
             self._secrets.expect(LaunchId(order.key, order.fence))
         if order.needs_lease:
@@ -305,9 +303,7 @@ class LauncherContainerizer:
         if self._containers.cancel(run) or self._fetches.cancel(run):
             return
         held = self._held.get(run)
-        if self._prefetch_queue.cancel(run):
-            self._fail(revoked_event(run))
-        elif held is None:
+        if held is None:
             self._cancelled.add(run)
         elif isinstance(held.order, msg.StartTask):
             self.link.send(msg.CancelStart(run))
@@ -421,7 +417,8 @@ class LauncherContainerizer:
 
     async def usage(self) -> dict[LaunchId, TaskUsage]:
         """Return the resource usage of each task with a cgroup, or {} if the launcher times out."""
-        return await self._usage.ask(lambda: self.link.send(msg.GetUsage()))
+        usage = await self._usage.ask(lambda: self.link.send(msg.GetUsage()))
+        return {self._sandboxes.find_heir(run): used for run, used in usage.items()}
 
     async def close(self, *, end: bool) -> None:
         if self._is_closed:
@@ -466,16 +463,6 @@ class LauncherContainerizer:
             self._provide_container(run, outcome)
         self._cancelled.discard(run)
 
-    async def _wait_for_turn(self, order: StartProcess) -> bool:
-        """Wait for a predecessor that can write to its environment. Return False if it fails."""
-        if order.predecessor is None or self.link.can_mount:
-            return True
-        held = self._held.get(order.predecessor)
-        is_live = held is not None and not held.has_ended
-        if is_live or self._prefetch_queue.is_unsent(order.predecessor):
-            return await self._prefetch_queue.wait_for_exit(order.predecessor)
-        return True  # The launcher knows its outcome.
-
     def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: StartFailed | None) -> None:
         if self._is_closed:
             return
@@ -504,26 +491,12 @@ class LauncherContainerizer:
         self._containers.prepare(start, container, on_ready, on_failed)
 
     def _send_start(self, start: msg.StartTask) -> None:
-        if self._prefetch_queue.must_wait(start):
-            return
         self._held[start.launch] = HeldTask(start)
         self.link.send(start)
-        successor = self._prefetch_queue.release(start.launch)
-        if successor is not None:
-            self._send_start(successor)
 
     def _fail(self, event: StartFailed) -> None:
-        """Report a failed start, and revoke the prefetched task that waits for this one."""
-        run = LaunchId(event.key, event.fence)
-        self._secrets.forget(run)
-        # The successor may still be in preparation. Without this, the launcher would start it at
-        # once, as it does behind a task that has finished long ago.
-        self.link.send(msg.CancelStart(run))
+        self._secrets.forget(LaunchId(event.key, event.fence))
         self._on_event(event)
-        self._prefetch_queue.on_exit(run, has_succeeded=False)
-        successor = self._prefetch_queue.release(run)
-        if successor is not None:
-            self._fail(revoked_event(successor.launch))
 
     # Events from the launcher.
 
@@ -587,8 +560,6 @@ class LauncherContainerizer:
             self._submit(run, ProcessPaused(*run, held.is_paused))
         if not is_running:
             held.has_ended = True
-            has_succeeded = report.exit_code == 0 and held.last_signal is None
-            self._prefetch_queue.on_exit(run, has_succeeded=has_succeeded)
             self._submit_end(run, held, report)
 
     def _submit_freeze(self, run: LaunchId, held: HeldTask, lease: msg.Lease) -> None:
@@ -639,50 +610,3 @@ class LauncherContainerizer:
             if not self._is_known(run):
                 log.warning("unknown_task_killed", **run.key._asdict(), fence=run.fence)
                 self.link.send(msg.SignalTask(run, signal.SIGKILL, ""))
-
-
-# Tasks are prepared concurrently, but the launcher can only wait for a predecessor that it knows.
-# The start order of a prefetched task is therefore sent after that of its predecessor.
-
-
-class PrefetchQueue:
-    def __init__(self) -> None:
-        self._unsent: set[LaunchId] = set()
-        self._successors: dict[LaunchId, StartTask] = {}
-        self._exits: dict[LaunchId, asyncio.Future[bool]] = {}
-
-    def begin(self, launch: LaunchId) -> None:
-        """Note that the start of a task is being prepared."""
-        self._unsent.add(launch)
-
-    def is_unsent(self, launch: LaunchId) -> bool:
-        return launch in self._unsent
-
-    async def wait_for_exit(self, launch: LaunchId) -> bool:
-        """Wait for a launch that is unsent or live, and return whether it has succeeded."""
-        exited = self._exits.setdefault(launch, asyncio.Future())
-        return await asyncio.shield(exited)
-
-    def on_exit(self, launch: LaunchId, *, has_succeeded: bool) -> None:
-        if launch in self._exits:
-            self._exits.pop(launch).set_result(has_succeeded)
-
-    def must_wait(self, start: StartTask) -> bool:
-        """Keep the order and return True if it must not be sent yet."""
-        if start.predecessor is None or start.predecessor not in self._unsent:
-            return False
-        self._successors[start.predecessor] = start
-        return True
-
-    def release(self, launch: LaunchId) -> StartTask | None:
-        """Note that a launch was sent or has failed, and return the order that waited for it."""
-        self._unsent.discard(launch)
-        return self._successors.pop(launch, None)
-
-    def cancel(self, launch: LaunchId) -> bool:
-        """Remove the order of this launch. Return False if it is not waiting."""
-        for predecessor, start in self._successors.items():
-            if start.launch == launch:
-                del self._successors[predecessor]
-                return True
-        return False

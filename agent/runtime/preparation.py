@@ -47,6 +47,7 @@ from trimast.agent.runtime.nodes import describe_interface, describe_node, wrap_
 from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
 from trimast.agent.runtime.podman.mounts import ContainerVolumes
 from trimast.agent.runtime.podman.records import ContainerRecord
+from trimast.agent.runtime.range_plan import plan_range
 from trimast.agent.runtime.secrets import TaskSecrets, has_secrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.uids import has_account
@@ -124,6 +125,7 @@ class LaunchPreparer:
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
         can_mount_sandbox: Returns whether the launcher can mount a sandbox at a fixed path.
         local_address: Returns the `HOST:PORT` at which tasks reach this agent without TLS.
+        knows_runners: Returns whether the launcher passes stop signals through a runner.
         logs: The directory of `link_logs`, or None for no links.
         for_loopback: Returns the network of a task with these variables, or None for the host's.
         caches: If None, tasks get no cache, and those with an environment fail.
@@ -147,7 +149,9 @@ class LaunchPreparer:
         local_address: Callable[[], str] = lambda: "",
         for_loopback: Callable[[dict[str, str]], Loopback | None] = lambda _variables: None,
         logs: Path | None = None,
+        knows_runners: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._knows_runners = knows_runners
         self._for_loopback = for_loopback
         self._local_address = local_address
         self._logs = logs
@@ -200,7 +204,9 @@ class LaunchPreparer:
             user = replace(user, name=choose_name(client.removeprefix(CLIENT), user.uid))
         if order.key.framework_id == JOBS and not has_image(order.task):
             _check_cwd(order, user)
-        sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
+        sandbox = self._sandboxes.create(
+            order.agent_id, order.key, order.fence, is_range=bool(order.followers)
+        )
         for name in ("stdout", "stderr"):
             _create_file(f"{sandbox}/{name}", user)
         if self._logs is not None:
@@ -301,7 +307,6 @@ class LaunchPreparer:
             user=None if user is None else (user.uid, user.gid, user.groups),
             restrictions=self._restrictions(order, user, has_allocated_uid=bool(client)),
             own_shm=not self._isolation.share_dev_shm,
-            predecessor=order.predecessor,
             rss_bytes=job_size.rss_bytes,
             oom_score_adj=job_size.oom_score_adj,
             cwd=mount_point,
@@ -333,6 +338,10 @@ class LaunchPreparer:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             elif wants_loopback and self._can_mount():
                 start = replace(start, loopback=self._for_loopback(variables))
+            if order.followers:
+                start = plan_range(
+                    order, start, can_mount=self._can_mount(), can_run=self._knows_runners()
+                )
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds, podman_options)
 

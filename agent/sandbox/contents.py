@@ -98,6 +98,12 @@ class Sidecar(StrEnum):
     """It exists if the results are in a pack."""
     CARRIED = ".carried"
     """How many bytes of each stream are from the attempts that this one continues."""
+    PLAN = ".plan"
+    """What the runner of a range executes."""
+    SPOOL = ".spool"
+    """The records of that runner, which its user can write."""
+    HEIR = ".heir"
+    """A symbolic link to the id of the member to which the sandbox of a range belongs."""
 
 
 class FileKind(Enum):

@@ -37,6 +37,7 @@ OPEN: Final = 0o755
 _CLOCK_FILE: Final = ".clock.json"
 _LATEST: Final = "latest"
 _SERVICE: Final = "service"
+_RANGE_PREFIX: Final = "range-"
 
 
 class Stage(Enum):
@@ -50,6 +51,8 @@ class Stage(Enum):
     """The same, but the machine has restarted since, so they may be short or zeroed."""
     SEALED = auto()
     """Scratch, and until they are deleted, the originals of what a pack has."""
+    SHARED = auto()
+    """Those of any member of a range. They are neither served nor sealed."""
 
 
 class SandboxRecord(Struct, eq=False):
@@ -67,6 +70,7 @@ class SandboxRecord(Struct, eq=False):
         checkpoint: The checkpoint that was taken from it, if any.
         reader_count: The reads for which its results must stay; see `Sandboxes.pin`.
         is_forgotten: Whether its deletion has begun.
+        host: For the heir of a range, the task after which the path is named.
     """
 
     key: TaskKey
@@ -86,6 +90,12 @@ class SandboxRecord(Struct, eq=False):
     reader_count: int = 0
     is_from_earlier_process: bool = False
     is_forgotten: bool = False
+    host: TaskKey | None = None
+
+    @property
+    def is_disposable(self) -> bool:
+        """Whether no reader needs the results in it."""
+        return self.stage in (Stage.SEALED, Stage.SHARED)
 
 
 class Sandboxes:
@@ -130,6 +140,8 @@ class Sandboxes:
         self._find_handover = find_handover
         self.clock: Final = FileClock()
         self._launches: dict[TaskKey, dict[int, SandboxRecord]] = {}
+        self._heirs: dict[TaskKey, dict[int, TaskKey]] = {}
+        """The keys of the sandboxes with a `host`, by that and their fence."""
         self._lock = threading.Lock()
         self._creating: list[LaunchId] = []
         self._removal_lock = threading.Lock()
@@ -144,7 +156,9 @@ class Sandboxes:
         if not needs_recovery:
             self.is_complete.set()
 
-    def create(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
+    def create(
+        self, agent_id: AgentId, key: TaskKey, fence: int, *, is_range: bool = False
+    ) -> Path:
         """Create a sandbox, in a worker thread. Raises OSError, including if it already exists."""
         owner = self._owner_of(key, fence)
         if owner in self.slowed_owners:
@@ -152,11 +166,13 @@ class Sandboxes:
         with self._removal_lock:
             self._creating.append(LaunchId(key, fence))
         try:
-            return self._create(self.path(agent_id, key, fence), key, fence, owner)
+            return self._create(
+                self.path(agent_id, key, fence), key, fence, owner, is_range=is_range
+            )
         finally:
             self._creating.remove(LaunchId(key, fence))
 
-    def _create(self, path: Path, key: TaskKey, fence: int, owner: str) -> Path:
+    def _create(self, path: Path, key: TaskKey, fence: int, owner: str, *, is_range: bool) -> Path:
         runs = os.path.dirname(path)
         _make_passable(os.path.dirname(runs))
         if not _make_passable(runs) and stat.S_IMODE(os.stat(runs).st_mode) == PRIVATE:
@@ -166,7 +182,10 @@ class Sandboxes:
         try:
             if owner:
                 record_owner(path, owner)
-            if key.framework_id == JOBS:
+            if is_range:
+                record.stage = Stage.SHARED
+                os.symlink(_RANGE_PREFIX + self._launch_mark, f"{path}{Sidecar.LAUNCH}")
+            elif key.framework_id == JOBS:
                 self.mark_launch(record, is_service=self._is_service(key))
         finally:
             self._register(record)
@@ -184,6 +203,26 @@ class Sandboxes:
         record.stage = Stage.LOG if is_service else Stage.OPEN
         # A short link needs one system call and no data block, and cannot be half written.
         os.symlink(_SERVICE if is_service else self._launch_mark, f"{record.path}{Sidecar.LAUNCH}")
+
+    def assign(self, agent_id: AgentId, launch: LaunchId, heir: TaskKey) -> None:
+        """Let the sandbox of a range belong to one member. Raises OSError, but not before that."""
+        path = self.path(agent_id, *launch)
+        record = self._records.get(path)
+        if record is not None and record.stage is Stage.SHARED:
+            _pass_on(record, heir, Stage.OPEN)
+            self._register(record)
+            if heir != launch.key:
+                with self._lock:
+                    self._unlist(*launch)
+            self._live[heir, launch.fence] = self._live.pop(launch)
+        with suppress(FileExistsError, FileNotFoundError):
+            os.symlink(heir.task_id, f"{path}{Sidecar.HEIR}")
+        for sidecar in (Sidecar.PLAN, Sidecar.SPOOL):
+            Path(f"{path}{sidecar}").unlink(missing_ok=True)
+
+    def find_heir(self, launch: LaunchId) -> LaunchId:
+        """Return the launch to which the process and the sandbox of this one belong now."""
+        return LaunchId(self._heirs.get(launch.key, {}).get(launch.fence, launch.key), launch.fence)
 
     def share(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """Create a sandbox that several tasks share, or return it if it already exists."""
@@ -264,15 +303,19 @@ class Sandboxes:
         return self._launches.get(host[0], {}).get(host[1])
 
     def list_records(self, key: TaskKey) -> list[SandboxRecord]:
-        """Return the sandboxes of all launches of a task."""
-        return list(self._launches.get(key, {}).values())
+        """Return the sandboxes of all launches of a task, without those of uncut ranges."""
+        records = list(self._launches.get(key, {}).values())
+        unshared = (record for record in records if record.stage is not Stage.SHARED)
+        return [record for record in unshared if record.key == key]  # `assign` may run meanwhile.
 
     def list_records_of_job(self, job: JobName) -> list[SandboxRecord]:
         """Return the sandboxes of all jobs with a name."""
         return [
             record
             for record in self.list_all()
-            if record.key.framework_id == JOBS and name_of_job(record.key.task_id) == job
+            if record.stage is not Stage.SHARED
+            and record.key.framework_id == JOBS
+            and name_of_job(record.key.task_id) == job
         ]
 
     def list_all(self) -> list[SandboxRecord]:
@@ -324,8 +367,12 @@ class Sandboxes:
         is_stored: bool = False,
         has_failed: bool = False,
     ) -> None:
-        """Make the sandbox of a terminated task eligible for garbage collection."""
-        path = self._live.pop((key, fence), None)
+        """Make the sandbox of a terminated task eligible for garbage collection.
+
+        Args:
+            key: The task for which the sandbox was created.
+        """
+        path = self._live.pop(self.find_heir(LaunchId(key, fence)), None)
         if path is None:
             if not self.is_complete.is_set():
                 self._released_early[self.path(agent_id, key, fence)] = (is_stored, has_failed)
@@ -356,13 +403,15 @@ class Sandboxes:
         for record in await asyncio.to_thread(self._scan):
             if (record.key, record.fence) in self._creating or record.path in self._records:
                 continue  # It was created meanwhile.
+            if record.stage is Stage.SHARED:
+                self._read_heir(record)  # It may have been assigned meanwhile.
             self._register(record)
             if record.path in self._released_early:
                 record.is_finished = True
                 record.since_ms = monotonic_ms()
                 record.is_stored, record.has_failed = self._released_early[record.path]
                 self._released.append(record)
-            elif (record.key, record.fence) in held:
+            elif (record.host or record.key, record.fence) in held:
                 self._live[record.key, record.fence] = record.path
             else:
                 record.is_finished = record.is_recovered = True
@@ -380,22 +429,31 @@ class Sandboxes:
         with self._lock:
             record.is_forgotten = True
             del self._records[record.path]
-            found = self._launches.get(record.key, {})
-            found.pop(record.fence, None)
-            if not found:
-                self._launches.pop(record.key, None)
+            self._unlist(record.key, record.fence)
+            if record.host is not None:
+                del self._heirs[record.host][record.fence]
+                if not self._heirs[record.host]:
+                    del self._heirs[record.host]
+
+    def _unlist(self, key: TaskKey, fence: int) -> None:
+        found = self._launches.get(key, {})
+        found.pop(fence, None)
+        if not found:
+            self._launches.pop(key, None)
 
     @contextmanager
     def lock_task(self, key: TaskKey) -> Iterator[bool]:
         """Yield whether a task has or is getting a sandbox. If not, it gets none meanwhile."""
         with self._removal_lock:
             is_creating = any(launch.key == key for launch in list(self._creating))
-            yield is_creating or key in self._launches
+            yield is_creating or key in self._launches or key in self._heirs
 
     def _register(self, record: SandboxRecord) -> None:
         with self._lock:
             self._records[record.path] = record
             self._launches.setdefault(record.key, {})[record.fence] = record
+            if record.host is not None:
+                self._heirs.setdefault(record.host, {})[record.fence] = record.key
 
     def _scan(self) -> list[SandboxRecord]:
         """Return the sandboxes on disk, oldest first."""
@@ -418,15 +476,33 @@ class Sandboxes:
 
     def _read_stage(self, record: SandboxRecord, names: Container[str]) -> bool:
         """Set the stage of a job's sandbox, and return whether its sidecars name one."""
-        if f"{record.fence}{Sidecar.SEALED}" in names:
-            record.stage = Stage.SEALED
-        elif f"{record.fence}{Sidecar.LAUNCH}" in names:
+        is_launched = f"{record.fence}{Sidecar.LAUNCH}" in names
+        is_sealed = f"{record.fence}{Sidecar.SEALED}" in names
+        if is_launched:
             stages = {_SERVICE: Stage.LOG, self._launch_mark: Stage.OPEN}
             mark = os.readlink(f"{record.path}{Sidecar.LAUNCH}")
             record.stage = stages.get(mark, Stage.INTERRUPTED)
-        else:
-            return False
-        return True
+            if mark.startswith(_RANGE_PREFIX):
+                record.stage = Stage.SHARED
+                self._read_heir(record)
+        if is_sealed and record.stage is not Stage.SHARED:
+            record.stage = Stage.SEALED
+        return is_launched or is_sealed
+
+    def _read_heir(self, record: SandboxRecord) -> None:
+        """Give the sandbox of a range to its heir, if it has one."""
+        with suppress(OSError):
+            heir = TaskKey(JOBS, TaskId(os.readlink(f"{record.path}{Sidecar.HEIR}")))
+            mark = os.readlink(f"{record.path}{Sidecar.LAUNCH}")
+            is_whole = mark == _RANGE_PREFIX + self._launch_mark
+            _pass_on(record, heir, Stage.OPEN if is_whole else Stage.INTERRUPTED)
+
+
+def _pass_on(record: SandboxRecord, heir: TaskKey, stage: Stage) -> None:
+    if heir != record.key:
+        record.host = record.key
+        record.key = heir
+    record.stage = stage  # This comes last, because it lets other threads serve the sandbox.
 
 
 def _format_launch(incarnation: str) -> str:

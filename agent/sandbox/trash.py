@@ -27,7 +27,7 @@ def move_to_trash(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> s
     """Move sandboxes to the trash, and return the prefix of their names there."""
     batch = os.urandom(4).hex()
     for number, sandbox in enumerate(forgotten):
-        with sandboxes.lock_task(sandbox.key) as has_other_runs:
+        with sandboxes.lock_task(sandbox.host or sandbox.key) as has_other_runs:
             # One rename is enough for the only run of a task, with its sidecars and parents.
             path = sandbox.path if has_other_runs else sandbox.path.parent.parent
             move_tree_to_trash(sandboxes.root, path, f"{batch}.{number}")

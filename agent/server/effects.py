@@ -22,6 +22,7 @@ from trimast.agent.core.log_effects import (
 from trimast.agent.core.state import AgentState
 from trimast.agent.mesos.executor_streams import ExecutorStreams
 from trimast.agent.packs.holder import Holder
+from trimast.agent.ranges.settler import Settler
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.containerizer import Containerizer
@@ -87,6 +88,7 @@ class EffectPerformer:
         uploader: Uploader,
         manifests: ManifestWriter,
         holder: Holder,
+        settler: Settler,
         seal: Callable[[TaskKey], None],
         disk_limits: DiskLimits,
         volumes: Volumes,
@@ -108,6 +110,7 @@ class EffectPerformer:
         self._uploader = uploader
         self._manifests = manifests
         self._holder = holder
+        self._settler = settler
         self._seal = seal
         self._disk_limits = disk_limits
         self._volumes = volumes
@@ -170,6 +173,10 @@ class EffectPerformer:
                 self._control_process(effect)
             case fx.WriteTimeLimit():
                 self._write_time_limit(effect)
+            case fx.CutRange():
+                self._settler.cut_soon(effect)
+            case fx.AssignSandbox():
+                self._assign_sandbox(effect)
             case fx.UploadResults():
                 self._upload(effect)
             case fx.TakeCheckpoint():
@@ -304,6 +311,12 @@ class EffectPerformer:
             write_time_limit(sandbox, order.limit_ms)
         except OSError as error:
             log.warning("time_limit_not_written", **_log_fields(order), error=str(error))
+
+    def _assign_sandbox(self, order: fx.AssignSandbox) -> None:
+        try:
+            self._sandboxes.assign(order.agent_id, LaunchId(order.key, order.fence), order.heir)
+        except OSError as error:
+            log.warning("heir_not_recorded", **_log_fields(order), error=error.strerror)
 
     def _upload(self, order: fx.UploadResults) -> None:
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)

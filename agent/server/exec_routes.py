@@ -163,8 +163,7 @@ class ExecHandler:
     ) -> web.StreamResponse:
         """Run the command and stream its output. Raises BadCommand."""
         record_run(describe_command(task, command))
-        launch = LaunchId(task.key, task.fence)
-        order = ExecOrder(launch, command[0], command, sandbox, has_pipes=True)
+        order = ExecOrder(task.process, command[0], command, sandbox, has_pipes=True)
         try:
             process = await self._exec_processes.start(order)
         except ExecFailed as failure:

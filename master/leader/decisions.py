@@ -44,7 +44,6 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
 from trimast.master.leader.results.manifests import on_manifests_finished
 from trimast.master.leader.roles import apply_role_changes, validate_role_limits
-from trimast.master.leader.scheduler.prefetch import on_instances_prefetched, prefetch_behind
 from trimast.master.leader.scheduler.queue_updates import update_jobs
 from trimast.master.leader.scheduler.starts import on_instances_started
 from trimast.master.leader.services.rolling_updates import on_job_changed, on_rollout_finished
@@ -88,11 +87,7 @@ from trimast.master.registry.job_commands.cron import RunCronJob, TriggerCronJob
 from trimast.master.registry.job_commands.lost_results import MarkResultsLost
 from trimast.master.registry.job_commands.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.job_commands.retries import RetryWithVersion
-from trimast.master.registry.job_commands.starts import (
-    PrefetchInstances,
-    RecordReservation,
-    StartInstances,
-)
+from trimast.master.registry.job_commands.starts import RecordReservation, StartInstances
 from trimast.master.registry.job_commands.submission import (
     ControlJob,
     FinishUpdate,
@@ -251,9 +246,7 @@ def on_command_decided(
             effects += on_instances_started(state.jobs, command, event, now_ms)
             for start in command.starts:
                 note_use(state.pools, start.agent_id)
-            return effects + prefetch_behind(state.jobs, _tasks_of(outcome), now_ms)
-        case PrefetchInstances() as command:
-            return on_instances_prefetched(state.jobs, command, event, now_ms)
+            return effects
         case UpdateInstanceStatuses() as command:
             return on_instance_reports_decided(state.jobs, command, event, now_ms)
         case StopInstances() | SurgeInstances() as command:

@@ -36,7 +36,6 @@ class PeriodicTask(IntEnum):
     ADOPT_RULES = auto()
     REMOVE_AGENTS = auto()
     COUNT_PAST_USAGE = auto()
-    REVOKE_PREFETCHES = auto()
     RESUME_ACCEPTS = auto()
     RESOLVE_DIFFERENCES = auto()
     ADVANCE_SURGES = auto()

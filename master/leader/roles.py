@@ -2,14 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import chain
 from math import log
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.frameworks.offers import rescind
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.scheduler.queue_updates import wake
 from trimast.master.leader.scheduler.ready_agents import update_usage_outside
 from trimast.master.leader.state import LeaderState
@@ -66,9 +64,7 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
         effects += _apply_rule_changes(state, now_ms)
     state.jobs.backlog.is_cluster_changed = True
     state.offer_soon(state.allocator.agents, now_ms)
-    # They were prefetched under the previous quotas.
-    prefetched = (prefetched_tasks(state.registry, name) for name in state.registry.jobs.prefetched)
-    return effects + revoke_prefetched(state.agents, chain.from_iterable(prefetched))
+    return effects
 
 
 def _apply_rule_changes(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

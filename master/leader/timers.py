@@ -50,7 +50,6 @@ from trimast.master.leader.roles import count_past_usage
 from trimast.master.leader.scheduler.inherited_jobs import resume_jobs
 from trimast.master.leader.scheduler.offer_reclaim import reclaim_offers
 from trimast.master.leader.scheduler.preemption import preempt_instances
-from trimast.master.leader.scheduler.prefetch import revoke_overdue_prefetches
 from trimast.master.leader.scheduler.queue_updates import requeue_jobs, retry_instances
 from trimast.master.leader.scheduler.reservations import maintain_reservations
 from trimast.master.leader.services.autoscaler import scale_services
@@ -147,7 +146,6 @@ def bind_periodic_tasks(state: LeaderState) -> Handlers:
         PeriodicTask.FORGET_DEAD_AGENTS: partial(forget_dead_agents, state.sessions),
         PeriodicTask.REMOVE_AGENTS: partial(remove_agents, state.sessions),
         PeriodicTask.COUNT_PAST_USAGE: partial(count_past_usage, state),
-        PeriodicTask.REVOKE_PREFETCHES: partial(revoke_overdue_prefetches, state),
         PeriodicTask.RESUME_ACCEPTS: partial(resume_paused, state.frameworks),
         PeriodicTask.RESOLVE_DIFFERENCES: partial(resolve_differences, state),
     }

@@ -241,7 +241,7 @@ class MasterMetrics:
         self.tasks_ended = Counter(
             "trimast_master_tasks_ended",
             "Tasks that finished while this master was leader, by state. returned: "
-            "prefetched instances that were revoked from an agent and start elsewhere.",
+            "instances that an agent has given back unstarted, and that start elsewhere.",
             ["state"],
             registry=registry,
         )
@@ -323,6 +323,8 @@ class MasterMetrics:
             self._task_starts.decided(command, outcome)
             if isinstance(command, UpdateTaskStatus | UpdateInstanceStatuses | MarkTaskGone):
                 self._count_terminal(outcome.reports)
+            for _task, result in outcome.ranges:
+                self.tasks_ended.labels(TaskState.FINISHED.value).inc(len(result.runs[1:]))
 
     def _count_terminal(self, reports: Iterable[StatusUpdate]) -> None:
         for report in reports:

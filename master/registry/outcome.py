@@ -4,6 +4,7 @@ from typing import Final
 
 from trimast.master.registry.records import Account, TaskRecord
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.ranges import RangeResult
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusUpdate
@@ -19,8 +20,9 @@ class Applied(Value):
         reports: New status updates. Those of a framework must be delivered to it.
         tasks: The job tasks that the command started or stopped.
         freed_on: The resources that job tasks released, with their agent and account.
-        began: The prefetched tasks that took over the resources of their predecessors.
+        began: The heirs of ranges, which have become tasks of their own.
         revived: The cancelled jobs that continue because their dependency was retried.
+        ranges: The ranges that have been settled, as they were before, with their results.
     """
 
     task: TaskRecord | None = None
@@ -30,6 +32,7 @@ class Applied(Value):
     freed_on: tuple[tuple[AgentId, Account, Resources], ...] = ()
     began: tuple[TaskRecord, ...] = ()
     revived: tuple[JobName, ...] = ()
+    ranges: tuple[tuple[TaskRecord, RangeResult], ...] = ()
 
 
 Outcome = Applied | Refused

@@ -19,6 +19,7 @@ from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
+from trimast.model.jobs.ranges import OpenRange
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.operation import Operation
 from trimast.model.passwords import Passwords
@@ -352,6 +353,7 @@ class TaskRecord(Value):
         completed_ms: The cluster time at which it became a tombstone, or 0 if that is unknown.
         gpu_slot: The slot of its share of a GPU, or 0; see `gpu_shares.py`.
         has_shared_mounts: See `AgentAssignment`.
+        open_range: Set while the task is a range.
     """
 
     framework_id: FrameworkId
@@ -374,6 +376,7 @@ class TaskRecord(Value):
     completed_ms: int = 0
     gpu_slot: int = 0
     has_shared_mounts: bool = False
+    open_range: OpenRange | None = None
 
     @property
     def launched_clock_ms(self) -> ClusterMs:

@@ -462,6 +462,7 @@ class RegistryState:
         if task.reports:
             self._index_reports(task)
         self._count(task, 1)
+        self._count_range(task, 1)
         if task.holds_resources:
             self._hold(task)
         if task.behind is not None:
@@ -480,7 +481,8 @@ class RegistryState:
         for task in tasks:
             info = task.info
             framework_id = task.framework_id
-            if info.executor or task.reports or task.gpu_slot or not task.holds_resources:
+            is_special = info.executor or task.reports or task.gpu_slot or task.open_range
+            if is_special or not task.holds_resources:
                 self.index_task(task)
                 continue
             key = TaskKey(framework_id, info.task_id)
@@ -543,6 +545,9 @@ class RegistryState:
         if before.state is not task.state or _is_postponed(before) != _is_postponed(task):
             self._count(before, -1)
             self._count(task, 1)
+        if before.open_range is not task.open_range:
+            self._count_range(before, -1)
+            self._count_range(task, 1)
         if has_finished:
             return self._release_all(task, task.latest)
         return NOTHING
@@ -611,6 +616,10 @@ class RegistryState:
             else:
                 drop_key(self.jobs.postponed, task.job_instance.job, task.key)
 
+    def _count_range(self, task: TaskRecord, by: int) -> None:
+        if task.open_range is not None and not task.open_range.is_given_up:
+            self.jobs.count_range(task.instance_id.job, task.key, task.open_range.followers, by)
+
     def _count_for_job(self, task: TaskRecord, by: int) -> None:
         if task.framework_id == JOBS:
             self.jobs.count_task(task.instance_id.job, task.agent_id, by)
@@ -637,6 +646,7 @@ class RegistryState:
         if before.reports:
             self._index_reports(replace(before, reports=()))
         self._count(before, -1)
+        self._count_range(before, -1)
         drop_key(self._keys_of_agent, task.agent_id, key)
         drop_key(self._keys_of_framework, task.framework_id, key)
         if task.framework_id == JOBS and self._transfer_to_successor(before, last):

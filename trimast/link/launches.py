@@ -16,6 +16,7 @@ from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import JOBS
 from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.jobs.ranges import Follower
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
@@ -105,11 +106,19 @@ _TEMPLATE: Final = MessageMap(
     RunTask,
     agent_link_pb2.LaunchTemplate,
     {TaskInfo: _TASK, FrameworkInfo: FRAMEWORK},
-    exclude=("decode_error", "fence", "predecessor", "options", "results", "secrets", "checkpoint"),
+    exclude=(
+        *("decode_error", "fence", "predecessor", "options"),
+        *("results", "secrets", "checkpoint", "followers"),
+    ),
 )
 _RESULTS: Final = MessageMap(ResultPlan, agent_link_pb2.ResultPlan)
 _CHECKPOINT: Final = MessageMap(CheckpointPlan, agent_link_pb2.CheckpointPlan)
 _SECRET: Final = MessageMap(TaskSecret, agent_link_pb2.TaskSecret)
+_FOLLOWER: Final = MessageMap(
+    Follower,
+    agent_link_pb2.Follower,
+    {"environment": Converter(_write_environment, _read_environment)},
+)
 
 
 def put_launch(message: agent_link_pb2.Launch, order: RunTask) -> None:
@@ -136,6 +145,8 @@ def put_launch(message: agent_link_pb2.Launch, order: RunTask) -> None:
         _CHECKPOINT.fill(message.checkpoint, order.checkpoint)
     for secret in order.secrets:
         _SECRET.fill(message.secrets.add(), secret)
+    for follower in order.followers:
+        _FOLLOWER.fill(message.followers.add(), follower)
 
 
 def launch_from_proto(message: agent_link_pb2.Launch) -> RunTask:
@@ -173,6 +184,8 @@ def launch_from_proto(message: agent_link_pb2.Launch) -> RunTask:
         order = replace(order, checkpoint=_CHECKPOINT.read(message.checkpoint))
     if message.secrets:
         order = replace(order, secrets=tuple(map(_SECRET.read, message.secrets)))
+    if message.followers:
+        order = replace(order, followers=tuple(map(_FOLLOWER.read, message.followers)))
     return order
 
 
@@ -199,6 +212,7 @@ def _template_of(order: RunTask) -> RunTask:
         results=None,
         secrets=(),
         checkpoint=None,
+        followers=(),
     )
 
 

@@ -38,6 +38,7 @@ from trimast.model.jobs.checkpoints import (
     CopyOutcome,
 )
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.jobs.ranges import Follower
 from trimast.model.jobs.results import Holder, JobInput, ResultPlan
 from trimast.model.jobs.uses import ServiceUse
 from trimast.model.status_update import CallCounts, StatusUpdate
@@ -98,7 +99,7 @@ class RunTask(Value):
         group_size: The number of tasks in the task group; 0 for a single task.
         role: The role that the resources were offered to; "" if unknown.
         owner: The user who started the framework or job; "" if unknown.
-        predecessor: A task of the same framework that must terminate first; None to start now.
+        predecessor: Set only for a prefetched task, which agents of this release return at once.
         decode_error: The error for which the agent rejects the task, normally "". If it is set,
             `task` contains little more than its id.
         results: Set for a task of a job with `outputs` or a result store.
@@ -106,6 +107,7 @@ class RunTask(Value):
         checkpoint: Set for a task of a job with `checkpoint`.
         gpu_slot: The slot of the task's share of a GPU, or 0; see `gpu_shares.py`.
         needs_lease: The task may run only while the leader renews its lease.
+        followers: The further members, if the task is a range.
     """
 
     framework_id: FrameworkId
@@ -126,6 +128,7 @@ class RunTask(Value):
     checkpoint: CheckpointPlan | None = None
     gpu_slot: int = 0
     needs_lease: bool = False
+    followers: tuple[Follower, ...] = ()
 
     @property
     def key(self) -> TaskKey:
@@ -137,7 +140,7 @@ class KillTask(Value):
 
     Attributes:
         grace_ms: None for the task's own grace period or the agent's default.
-        unless_started: Only revoke a prefetched task that has not started yet.
+        unless_started: Kill nothing, but return the instances that have not started yet.
     """
 
     framework_id: FrameworkId

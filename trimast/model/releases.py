@@ -110,6 +110,7 @@ class FeatureGate:
     INHERITED_VARIABLES: Final = _RELEASE_3_0
     PLACEHOLDERS: Final = _RELEASE_3_0
     OWN_LOOPBACKS: Final = _RELEASE_3_0
+    RANGES: Final = _RELEASE_3_0
 
 
 CAPABILITIES: Final = {
@@ -121,6 +122,7 @@ CAPABILITIES: Final = {
     "holds_leases": _RELEASE_2_1,
     "exchanges_files": _RELEASE_3_0,
     "seals_results": _RELEASE_3_0,
+    "runs_ranges": _RELEASE_3_0,
 }
 """The first version with each flag that an agent sets in its `Hello`."""
 

@@ -7,6 +7,7 @@ from trimast.model.checks import CheckResult
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.jobs.checkpoints import TakenCheckpoint
+from trimast.model.jobs.ranges import RangeResult
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
@@ -156,6 +157,7 @@ class StatusUpdate(Value):
         data, labels: Passed from the executor to the framework. A task with GPUs has GPUS_LABEL.
         summary: Only in the terminal update of a job's task whose process has started.
         start_error: Only for a job's task that has failed to start.
+        range_result: Only for the first member of a range, once the range has been cut.
     """
 
     framework_id: FrameworkId
@@ -182,6 +184,7 @@ class StatusUpdate(Value):
     unreachable_ms: int = 0
     summary: RunSummary | None = None
     start_error: StartError | None = None
+    range_result: RangeResult | None = None
 
     @property
     def exit_stage(self) -> str | None:

@@ -36,7 +36,7 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
         is_recovered: True if the task was started before the agent restarted.
     """
     if is_recovered:
-        started_ms = min(now_ms, task.start_ticks * TICK_MS)
+        started_ms = min(now_ms, task.start_ticks * TICK_MS + task.metadata.lead_ms)
     else:
         started_ms = now_ms
     task.watched_since_ms = started_ms
@@ -122,7 +122,8 @@ def is_time_up(task: Task, now_ms: int) -> bool:
     watch = task.metadata.watch
     if watch is None or watch.max_completion_ms is None:
         return False
-    return task.start_ticks * TICK_MS + watch.max_completion_ms + task.frozen_ms <= now_ms
+    started_ms = task.start_ticks * TICK_MS + task.metadata.lead_ms
+    return started_ms + watch.max_completion_ms + task.frozen_ms <= now_ms
 
 
 def on_probe_due(

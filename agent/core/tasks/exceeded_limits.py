@@ -26,7 +26,7 @@ def on_disk_exceeded(state: AgentState, event: DiskExceeded) -> list[AgentEffect
     if task.over_disk is not None:
         return []
     task.over_disk = event.over
-    return [KillProcess(task.key, task.fence)]
+    return [KillProcess(*task.process)]
 
 
 def disk_message(over: OverDisk) -> str:

@@ -8,6 +8,7 @@ from trimast.agent.core.events import KillTasks, PauseTasks, ProcessPaused
 from trimast.agent.core.executor_messages import EndTask
 from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
 from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.cuts import cut_range
 from trimast.agent.core.tasks.reports import finish_task, make_report, write_report
 from trimast.agent.core.tasks.task import Kill, Phase, Task
 from trimast.agent.core.timers import Timer, TimerKind
@@ -29,8 +30,7 @@ def on_kill_tasks(
             # inventory resolves the difference.
             effects.append(RefuseOrder(OrderRefusal.TASK_UNKNOWN, epoch, kill.key))
         elif kill.unless_started:
-            if task.predecessor is not None:
-                effects += revoke(state, task, stamps)
+            effects += cut_range(state, task)
         elif task.is_live:
             if task.metadata.executor_id is not None and task.phase in _DELIVERED:
                 effects += _ask_executor(state, task, kill.grace_ms, now_ms)
@@ -71,20 +71,12 @@ def kill_task(
         return [fx.LimitUpload(task.key, task.fence, grace_ms)]
     if task.phase is Phase.RECOVERING:
         return []  # `terminate_started` handles the process once it is found.
+    if task.range_stage is not None:
+        return cut_range(state, task)  # Another member may be running.
     effects: list[fx.AgentEffect] = []
     if is_first:
         effects.append(_terminate(task, task.kill))
     return effects + force_when_due(state, task, now_ms)
-
-
-def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect]:
-    """Return a prefetched task to the masters, unless it is already starting."""
-    if task.phase is not Phase.ACCEPTED:
-        task.is_revoked = True
-        return [fx.CancelStart(task.key, task.fence)]
-    reason = StatusReason.TASK_KILLED_DURING_LAUNCH
-    message = "Revoked before it was started"
-    return finish_task(state, stamps, task, TaskState.DROPPED, reason=reason, message=message)
 
 
 def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
@@ -96,7 +88,7 @@ def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.Age
 
 def on_kill_due(task: Task) -> list[fx.AgentEffect]:
     assert task.kill is not None
-    return [fx.KillProcess(task.key, task.fence)]
+    return [fx.KillProcess(*task.process)]
 
 
 def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
@@ -111,9 +103,7 @@ def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentE
 def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
     is_batch = task.key.framework_id == JOBS and not task.metadata.is_service
     number = task.metadata.kill_signal
-    return fx.TerminateProcess(
-        task.key, task.fence, kill.reports_killed, number, spares_workers=is_batch
-    )
+    return fx.TerminateProcess(*task.process, kill.reports_killed, number, spares_workers=is_batch)
 
 
 def _kill_unstarted(
@@ -189,7 +179,7 @@ def on_pause_tasks(state: AgentState, order: PauseTasks, epoch: int) -> list[Age
         elif task.phase is not Phase.RUNNING or task.kill is not None:
             effects.append(RefuseOrder(OrderRefusal.NOT_RUNNING, epoch, pause.key, task.fence))
         else:
-            effects.append(PauseProcess(task.key, task.fence, pause.paused))
+            effects.append(PauseProcess(*task.process, pause.paused))
     return effects
 
 

@@ -5,7 +5,6 @@ A task and fence are started at most once, even if the order is repeated or the 
 
 from functools import lru_cache
 from signal import Signals
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -30,14 +29,21 @@ from trimast.agent.core.log_effects import LogTaskRecovered, OrderRefusal, Refus
 from trimast.agent.core.records import ProcessSpawned, Record, TaskAccepted
 from trimast.agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
 from trimast.agent.core.tasks.checks import apply_time_limit, begin_watching, is_time_up
+from trimast.agent.core.tasks.cuts import watch_range
 from trimast.agent.core.tasks.kill import force_when_due, grace_of, terminate_started
 from trimast.agent.core.tasks.reports import finish_task, forget, make_report, write_report
-from trimast.agent.core.tasks.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
+from trimast.agent.core.tasks.task import (
+    Kill,
+    Phase,
+    RangeStage,
+    Task,
+    TaskMetadata,
+    TaskMonitoring,
+)
 from trimast.agent.core.write_ahead import write
 from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network
-from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.gangs import NODE_KEY
 from trimast.model.jobs.info import JOBS, InstanceId, ports_of_launch
 from trimast.model.jobs.names import NAME_CHARS_MAX
@@ -50,11 +56,6 @@ from trimast.model.task_lifecycle import TaskState
 
 _Rejection = tuple[TaskState, StatusReason, str]
 """The terminal state, reason and message of a task that must not start."""
-_NOTHING_TO_INHERIT: Final[_Rejection] = (
-    TaskState.DROPPED,
-    StatusReason.TASK_KILLED_DURING_LAUNCH,
-    "Revoked, because the task before it has not succeeded",
-)
 
 
 def on_run_tasks(
@@ -88,8 +89,6 @@ def on_run_tasks(
         state.tasks[key] = task
         records.append(TaskAccepted(key, run.fence, metadata=metadata))
         rejection = _validate_start(state, run, shortage)
-        if rejection is None and _has_lost_predecessor(state, task):
-            rejection = _NOTHING_TO_INHERIT  # By the time of `start`, it may be forgotten.
         if rejection is not None:
             rejected.append((task, rejection))
             continue
@@ -128,8 +127,9 @@ def _accepted_task(run: RunTask, metadata: TaskMetadata) -> Task:
         secrets=run.secrets,
         options=run.options,
     )
-    if run.predecessor is not None:
-        task.predecessor = TaskKey(run.framework_id, run.predecessor)
+    if run.followers:
+        task.followers = run.followers
+        task.range_stage = RangeStage.OPEN
     if run.task.check is not None:
         task.check = CheckResult(run.task.check.probe.kind)
     return task
@@ -143,6 +143,8 @@ def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejectio
     """
     if run.decode_error:
         return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.decode_error}"
+    if run.predecessor is not None:
+        return TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH, "It was not started"
     if not shortage and state.launch_obstacle:
         shortage = f"The agent accepts no new tasks: {state.launch_obstacle}"
     if writer := _find_other_writer(state, run):
@@ -171,8 +173,6 @@ def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.A
         return []  # Killed while it was being recorded.
     if task.metadata.executor_id is not None:
         return dispatch_to_executor(state, task)
-    if _has_lost_predecessor(state, task):
-        return finish_task(state, stamps, task, *_NOTHING_TO_INHERIT)
     assert state.agent_id is not None
     assert task.info is not None
     task.phase = Phase.STARTING
@@ -185,7 +185,6 @@ def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.A
         task=task_info,
         user=task.user,
         group=task.metadata.group,
-        predecessor=_predecessor_of(state, task),
         gpus=task.metadata.gpus,
         results=task.metadata.results,
         owner=task.owner,
@@ -194,31 +193,13 @@ def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.A
         options=task.options,
         checkpoint=task.metadata.checkpoint,
         needs_lease=task.metadata.needs_lease,
+        followers=task.followers,
     )
     # A task starts only once. From now on, only the routes between nodes need a secret.
     task.inputs = ()
+    task.followers = ()
     task.secrets = tuple(secret for secret in task.secrets if secret.name == NODE_KEY)
     return [order]
-
-
-def _has_lost_predecessor(state: AgentState, task: Task) -> bool:
-    """Return whether a prefetched task waits for one that has ended without success.
-
-    If that one never ran, an earlier task of the queue may still use the resources.
-    """
-    if task.predecessor is None or task.predecessor not in state.tasks:
-        return False
-    predecessor = state.tasks[task.predecessor]
-    return not predecessor.is_live and predecessor.state is not TaskState.FINISHED
-
-
-def _predecessor_of(state: AgentState, task: Task) -> LaunchId | None:
-    if task.predecessor is None:
-        return None
-    predecessor = state.tasks.get(task.predecessor)
-    if predecessor is None:
-        return None
-    return LaunchId(predecessor.key, predecessor.fence)
 
 
 def on_process_started(
@@ -230,7 +211,6 @@ def on_process_started(
     is_recovered = task.phase is Phase.RECOVERING
     is_new = task.pid == 0
     task.phase = Phase.RUNNING
-    task.predecessor = None
     task.pid = event.pid
     task.start_ticks = event.start_ticks
     task.boot_id = state.info.boot_id
@@ -245,6 +225,8 @@ def on_process_started(
         effects += write_report(state, task, spawned, running)
     begin_watching(state, task, now_ms, is_recovered=is_recovered)
     effects += apply_time_limit(state, task)
+    if task.range_stage is not None:
+        effects += watch_range(state, task, now_ms, is_due=is_recovered)
     if event.asked is not None and task.kill is None:
         # SIGTERM was sent before the agent restarted. It is not repeated, because many programs
         # exit immediately on a second SIGTERM.
@@ -252,6 +234,8 @@ def on_process_started(
         if event.asked is StopReason.AGENT_STOPS and is_time_up(task, now_ms):
             task.kill.failure_reason = StatusReason.MAX_COMPLETION_TIME_REACHED
         return effects + force_when_due(state, task, now_ms)
+    if task.range_stage is not None:
+        return effects
     return effects + terminate_started(state, task, now_ms)
 
 
@@ -284,7 +268,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
         task_state = TaskState.DROPPED
         reason = StatusReason.AGENT_RESTARTED
         message = "The agent was stopped before it started the task"
-    elif event.is_revoked or task.is_revoked:
+    elif event.is_revoked:
         task_state = TaskState.DROPPED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
     elif event.is_declined:
@@ -297,7 +281,11 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
         if task.key.framework_id == JOBS:
             start_error = event.start_error
-    return finish_task(
+    effects: list[fx.AgentEffect] = []
+    if task.range_stage is not None:  # The sandbox may have the log of a failed build.
+        assert state.agent_id is not None
+        effects.append(fx.AssignSandbox(state.agent_id, task.key, task.fence, task.key))
+    return effects + finish_task(
         state, stamps, task, task_state, reason, message=message, start_error=start_error
     )
 
@@ -331,6 +319,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         merges_stderr=has_terminal or options.merges_stderr or _is_merged_by_script(info),
         owner=run.owner,
         framework_name="" if run.framework is None else run.framework.name[:NAME_CHARS_MAX],
+        followers=tuple(follower.number for follower in run.followers),
     )
     executor = info.executor
     if executor is not None and executor.kind is ExecutorKind.CUSTOM:

@@ -1,6 +1,7 @@
 """Creates, journals and batches status reports, and retries them until they are acknowledged."""
 
 from collections.abc import Iterable
+from itertools import filterfalse
 from typing import Final
 
 from trimast.agent.core import effects as fx
@@ -19,7 +20,7 @@ from trimast.model import agent_link
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.container import ContainerStatus
-from trimast.model.ids import ExecutorKey, TaskKey
+from trimast.model.ids import ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
@@ -63,6 +64,7 @@ def make_report(
         exit_stage = exit_stage or ExitStage.CLEANUP
         message = message or EXITED
     has_summary = task_state.is_terminal and task.key.framework_id == JOBS and bool(task.pid)
+    settlement = task.metadata.settlement
     update = StatusUpdate(
         framework_id=task.key.framework_id,
         task_id=task.key.task_id,
@@ -86,6 +88,7 @@ def make_report(
         container=status_of_task(state, task),
         labels=_labels_of(task, exit_stage),
         summary=summary if has_summary else None,
+        range_result=settlement.result if settlement and task.range_stage is None else None,
     )
     task.stream.add(update)
     task.state = task_state
@@ -133,8 +136,10 @@ def finish_task(
     return report_terminal(state, task, report)
 
 
-def report_terminal(state: AgentState, task: Task, report: StatusReported) -> list[fx.AgentEffect]:
-    """Mark a task as finished, and write `report`, its terminal report."""
+def report_terminal(
+    state: AgentState, task: Task, report: StatusReported, *others: Record
+) -> list[fx.AgentEffect]:
+    """Mark a task as finished, and write `report`, its terminal report, in a batch with others."""
     assert report.update.state.is_terminal
     task.phase = Phase.ENDED
     task.kill = None
@@ -154,13 +159,15 @@ def report_terminal(state: AgentState, task: Task, report: StatusReported) -> li
         LogTaskFinished(
             task.key, task.fence, update.state, update.message, update.reason, cpu_ms=cpu_ms
         ),
-        *write_report(state, task, report),
+        *write_report(state, task, *others, report),
     ]
 
 
 def cancel_timers(state: AgentState, task: Task) -> None:
     """Cancel the timers that concern the process of a task."""
     state.timers.cancel(Timer(TimerKind.KILL, task.key))
+    if task.metadata.followers:
+        state.timers.cancel(Timer(TimerKind.CUT, task.key))
     if task.metadata.watch is not None:
         for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
             state.timers.cancel(Timer(kind, task.key))
@@ -172,7 +179,7 @@ def send_ready(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx
     if link is None or link.master_id is None:
         return []  # They are sent once a master has registered the agent.
     ready: list[StatusUpdate] = []
-    for task in tasks:
+    for task in filterfalse(state.is_unannounced, tasks):
         ready += task.stream.next_to_send()
         state.timers.cancel(Timer(TimerKind.STARTING, task.key))
         _schedule_resend(state, task, now_ms)
@@ -195,8 +202,11 @@ def on_resend_due(state: AgentState, tasks: list[Task], now_ms: int) -> list[fx.
     return _send_again(state, tasks, now_ms)
 
 
-def on_reports_acknowledged(state: AgentState, order: ReportsTaken) -> list[fx.AgentEffect]:
+def on_reports_acknowledged(
+    state: AgentState, order: ReportsTaken, now_ms: int
+) -> list[fx.AgentEffect]:
     effects: list[fx.AgentEffect] = []
+    heirs: list[TaskKey] = []
     acknowledged: list[bytes] = []
     for uuid in order.uuids:
         key = state.by_uuid.get(uuid)
@@ -211,10 +221,14 @@ def on_reports_acknowledged(state: AgentState, order: ReportsTaken) -> list[fx.A
             effects += _acknowledge(state, state.tasks[key], uuid)
         if update.state.is_terminal:
             effects += forget(state, state.tasks[key], update)
+            if heir := state.heirs.get(LaunchId(key, update.fence)):
+                heirs.append(heir)
     if acknowledged:
         # If this record is lost, the report is sent and acknowledged once more.
         state.deferred.append(ReportsAcknowledged(tuple(acknowledged)))
         effects.append(LogReportsAcknowledged(len(acknowledged)))
+    if heirs:
+        effects += send_ready(state, filter(None, map(state.tasks.get, heirs)), now_ms)
     return effects
 
 
@@ -239,7 +253,11 @@ def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> l
     is_stored = bool(last and last.summary and last.summary.upload is Upload.STORED)
     is_job = task.key.framework_id == JOBS
     has_failed = is_job and last is not None and last.state is not TaskState.FINISHED
-    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence, is_stored, has_failed)]
+    if task.metadata.host_id:
+        del state.heirs[task.process]
+    elif task.process in state.heirs:
+        return []  # The heir has its process and its sandbox.
+    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(*task.process, is_stored, has_failed)]
     # The directory that a group shares is released with the group's last task.
     if task.metadata.group and all(other.group != task.group for other in state.tasks.values()):
         shared = ExecutorKey(task.key.framework_id, task.metadata.group).process_key
@@ -271,7 +289,7 @@ def _send_again(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[f
     if link is None or link.master_id is None:
         return []
     ready: list[StatusUpdate] = []
-    for task in tasks:
+    for task in filterfalse(state.is_unannounced, tasks):
         task.stream.rewind()
         ready += task.stream.next_to_send()
         _schedule_resend(state, task, now_ms)

@@ -32,7 +32,7 @@ def host_of_task(state: AgentState, key: TaskKey, fence: int | None) -> Launch |
 
 def sandboxes_in_use(state: AgentState) -> Iterator[Launch]:
     for task in state.tasks.values():
-        yield task.key, task.fence
+        yield task.process
         if task.metadata.group is not None:
             yield ExecutorKey(task.key.framework_id, task.metadata.group).process_key, task.fence
     for executor in state.executors.values():

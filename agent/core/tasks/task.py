@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from trimast.model.agent_link import TaskSecret
 from trimast.model.checks import Check, CheckResult, HealthCheck
-from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
+from trimast.model.ids import ExecutorId, FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.placeholder_files import PlaceholderRead
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
+from trimast.model.jobs.ranges import Follower, RangeResult
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate
@@ -183,6 +184,30 @@ class FullDisk(Value):
     until_s: float
 
 
+class RangeStage(StrEnum):
+    """The progress of a task whose sandbox belongs to no single instance yet; see `ranges.py`."""
+
+    OPEN = "open"
+    RECALLED = "recalled"
+    """The range is cut as soon as its process is known."""
+    CUT = "cut"
+    """The spool is being read, or the settlement is being written."""
+    SETTLED = "settled"
+
+
+class Settlement(Value):
+    """What the spool of a range says.
+
+    Attributes:
+        result: None if that is unknown, so that any member may have started.
+        lead_ms, lead_cpu_ms: What the process has taken for the members in `result.runs`.
+    """
+
+    result: RangeResult | None = None
+    lead_ms: int = 0
+    lead_cpu_ms: int = 0
+
+
 class TaskMetadata(Value):
     """The part of a task's description that is recorded for a restart of the agent.
 
@@ -211,6 +236,10 @@ class TaskMetadata(Value):
         needs_lease: See `RunTask`.
         is_further_node: True if its job has `nodes`, and another instance runs the command.
         owner, framework_name: The labels of its metrics, as they were in its order.
+        followers: The numbers of the further members, if the task was started as a range.
+        settlement: Set once that range has been cut.
+        host_id: For the heir of a range, the task under whose id its process was started; or "".
+        lead_ms, lead_cpu_ms: For an heir, the figures of that task's `Settlement`.
     """
 
     boot_id: str = ""
@@ -240,6 +269,11 @@ class TaskMetadata(Value):
     is_further_node: bool = False
     owner: str = ""
     framework_name: str = ""
+    followers: tuple[int, ...] = ()
+    settlement: Settlement | None = None
+    host_id: TaskId = TaskId("")
+    lead_ms: int = 0
+    lead_cpu_ms: int = 0
 
 
 NO_METADATA: Final = TaskMetadata()
@@ -277,12 +311,11 @@ class Task:
         metadata: The part of its description that is written to the journal.
         info: Its full description, or None after an agent restart.
         role: The role to which its resources were offered, or "" if unknown.
-        owner, inputs, options: Copied from its order, and only needed for its start.
+        owner, inputs, options, followers: Copied from its order, and only needed for its start.
         exit: Set while it is uploading.
         is_exit_announced: See `announce_exit`.
         wait_reason: The last reported reason why it waits to start, or "".
-        predecessor: The task whose resources it inherits, or None once it has them.
-        is_revoked: True if the masters revoked it. This has no effect once it has started.
+        range_stage: None unless it is a range whose sandbox belongs to no single instance yet.
         over_disk: Set if the agent is killing it for exceeding its disk limit.
         full_disk: Set if its writes may have failed. The launcher repeats that after a restart.
         omitted_read: Set if it has read a placeholder. The launcher repeats that too.
@@ -313,8 +346,8 @@ class Task:
     exit: Exit | None = None
     is_exit_announced: bool = field(default=False, compare=False)
     wait_reason: str = field(default="", compare=False)
-    predecessor: TaskKey | None = None
-    is_revoked: bool = False
+    followers: tuple[Follower, ...] = field(default=(), compare=False)
+    range_stage: RangeStage | None = field(default=None, compare=False)
     pid: int = 0
     start_ticks: int = 0
     boot_id: str = ""
@@ -366,4 +399,11 @@ class Task:
 
     @property
     def holds_resources(self) -> bool:
-        return self.is_live and self.predecessor is None and self.exit is None
+        return self.is_live and self.exit is None
+
+    @property
+    def process(self) -> LaunchId:
+        """The launch under which the launcher knows its process, and its sandbox was created."""
+        if self.metadata.host_id:
+            return LaunchId(TaskKey(self.key.framework_id, self.metadata.host_id), self.fence)
+        return LaunchId(self.key, self.fence)

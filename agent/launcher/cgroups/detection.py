@@ -234,9 +234,6 @@ class NoGroups:
     def members(self, name: str) -> list[int]:
         return []
 
-    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        return False
-
     def kill_all(self, name: str) -> bool:
         return True
 

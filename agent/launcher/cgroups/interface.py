@@ -112,13 +112,6 @@ class Groups(Protocol):
     def members(self, name: str) -> list[int]:
         """Return the pids of a cgroup's live processes, or [] if it does not exist."""
 
-    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        """Return whether a cgroup can be reused. Call this while its main process is a zombie.
-
-        A reusable cgroup has no other process, even in a child cgroup, is charged for little
-        memory, and has never had an OOM kill.
-        """
-
     def kill_all(self, name: str) -> bool:
         """Kill all processes of a cgroup, even frozen ones, and return whether it is empty.
 

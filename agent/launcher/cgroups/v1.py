@@ -199,14 +199,6 @@ class V1Groups:
     def members(self, name: str) -> list[int]:
         return read_numbers(self._directories["pids"], f"{name}/cgroup.procs")
 
-    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        memory = self._directories["memory"]
-        return (
-            int(read(self._directories["pids"], f"{name}/pids.current")) == 1
-            and int(read(memory, f"{name}/memory.usage_in_bytes")) <= mem_bytes_max
-            and b"oom_kill 0" in read(memory, f"{name}/memory.oom_control")
-        )
-
     def kill_all(self, name: str) -> bool:
         pids = self._directories["pids"]
         # A task may have created cgroups below its own.

@@ -189,17 +189,6 @@ class V2Groups:
     def members(self, name: str) -> list[int]:
         return read_numbers(self._root, f"{name}/cgroup.procs")
 
-    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        return (
-            self._controllers >= {"memory", "pids"}
-            and int(read(self._root, f"{name}/pids.current")) == 1
-            and int(read(self._root, f"{name}/memory.current")) <= mem_bytes_max
-            # A process that is protected from the OOM killer survives despite `memory.oom.group`.
-            and b"oom_kill 0" in read(self._root, f"{name}/memory.events")
-            # No process can enter a cgroup that has enabled controllers for its children.
-            and not read(self._root, f"{name}/cgroup.subtree_control").strip()
-        )
-
     def kill_all(self, name: str) -> bool:
         if self._is_empty(name):
             return True

@@ -16,7 +16,6 @@ from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
 from trimast.master.leader.liveness.states import UNKNOWN_AGENT
 from trimast.master.leader.liveness.tracker import StatusChange
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.scheduler.prefetch import revoke_prefetched
 from trimast.master.leader.scheduler.queue_updates import requeue_soon
 from trimast.master.leader.scheduler.ready_agents import update_index_entry
 from trimast.master.leader.scheduler.state import JobScheduler
@@ -77,7 +76,6 @@ def update_allocator(state: AgentSessions, agent_id: AgentId, now_ms: int) -> li
 def follow_agent_rules(state: AgentSessions, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
     """Take back what an agent was promised for under its former rules, and allocate it anew."""
     effects = withdraw_offers_of_agent(state.frameworks, agent_id)
-    effects += revoke_prefetched(state.agents, state.registry.tasks_of_agent(agent_id))
     return effects + update_allocator(state, agent_id, now_ms)
 
 

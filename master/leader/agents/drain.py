@@ -12,7 +12,6 @@ from trimast.master.leader.grace_periods import find_grace_ms, order_kill
 from trimast.master.leader.jobs.stops import stop_attempts
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.scheduler.prefetch import revoke_prefetched
 from trimast.master.leader.services.health import is_known_up
 from trimast.master.leader.services.replacements import replace_instances
 from trimast.master.registry.cluster.agents import DrainAgent
@@ -42,8 +41,7 @@ def follow_drain(state: AgentSessions, agent_id: AgentId, now_ms: int) -> list[L
     if agent is not None and agent.rules.accepts_tasks:
         return rescissions
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
-    revocations = revoke_prefetched(state.agents, state.registry.tasks_of_agent(agent_id))
-    return [*rescissions, *revocations, *kills]
+    return [*rescissions, *kills]
 
 
 def resend_kills(

@@ -40,6 +40,7 @@ from trimast.master.leader.liveness.states import (
 )
 from trimast.master.leader.liveness.traffic import ResultAudit
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.ranges import recall_unstarted
 from trimast.master.leader.scheduler.run_orders import run_task
 from trimast.master.registry.cluster.agents import AdmitAgent, TrustAgent, validate_capacity
 from trimast.master.registry.cluster.pools import claimed_id
@@ -282,6 +283,7 @@ def _activate(
     """Send what has waited for the end of the handshake."""
     record = state.registry.agents[link.agent_id]
     effects = resend_kills(state, link, tasks)
+    effects += recall_unstarted(state.agents, (task for task in tasks if task.behind is not None))
     effects += send_time_limits(state, tasks)
     effects += publish_survivors(state, link.link_id, now_ms)
     if record.is_audit_due and link.incarnation.id:

@@ -1,6 +1,5 @@
 """Handles status reports about tasks of jobs. One command commits many of them."""
 
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -19,9 +18,9 @@ from trimast.master.leader.scheduler.failed_starts import (
 from trimast.master.leader.scheduler.memory.environments import key_of
 from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.memory.rollouts import Rollouts
-from trimast.master.leader.scheduler.prefetch import prefetch_behind
 from trimast.master.leader.scheduler.probes import judge_failure
 from trimast.master.leader.scheduler.queue_updates import on_services_changed, update_jobs
+from trimast.master.leader.scheduler.ranges import can_have_ranges
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.services.replacements import keep_room_for_replacements
 from trimast.master.registry.job_commands.reports import UpdateInstanceStatuses
@@ -30,7 +29,7 @@ from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.state import RegistryState
-from trimast.model.agent_link import LinkId, ReportsTaken
+from trimast.model.agent_link import KillTask, LinkId, ReportsTaken
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.error_lines import mask_varying_parts
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -47,6 +46,36 @@ def on_instances_reported(
     state: JobScheduler, link_id: LinkId, updates: list[StatusUpdate], now_ms: int
 ) -> list[LeaderEffect]:
     """Propose the newest state of each task. Reports about unknown tasks are only confirmed."""
+    # A range weighs as much as many reports, so it has a command of its own.
+    ranges = [update for update in updates if update.range_result and update.range_result.runs]
+    others = [
+        update for update in updates if not (update.range_result and update.range_result.runs)
+    ]
+    effects = _propose_reports(state, link_id, others, now_ms)
+    for update in ranges:
+        effects += _kill_unknown_heir(state.registry, link_id, update)
+        effects += _propose_reports(state, link_id, [update], now_ms)
+    return effects
+
+
+def _kill_unknown_heir(
+    registry: RegistryState, link_id: LinkId, update: StatusUpdate
+) -> list[LeaderEffect]:
+    """Kill the heir of an unknown range. The inventory of its agent may not have listed it."""
+    assert update.range_result is not None
+    task = registry.tasks.get(TaskKey(JOBS, update.task_id))
+    if update.range_result.heir is None or (task is not None and task.fence == update.fence):
+        return []
+    job, _, attempt = update.task_id.rpartition(".")
+    heir = TaskId(f"{job.rpartition('.')[0]}.{update.range_result.heir}.{attempt}")
+    if TaskKey(JOBS, heir) in registry.tasks or registry.restore.is_held:
+        return []
+    return [SendOrder(link_id, KillTask(JOBS, heir, grace_ms=None))]
+
+
+def _propose_reports(
+    state: JobScheduler, link_id: LinkId, updates: list[StatusUpdate], now_ms: int
+) -> list[LeaderEffect]:
     newest, committed, outdated = _sort_reports(state, updates, now_ms)
     effects: list[LeaderEffect] = []
     if outdated:
@@ -120,14 +149,13 @@ def on_instance_reports_decided(
         _record_environment(state, ids[update.task_id], update)
         if update.state is TaskState.RUNNING:
             _record_report_time(state.registry.jobs, state.rollouts, ids[update.task_id], now_ms)
-    _record_pace(state.registry.jobs, state.paces, ids, event.outcome, now_ms)
+    _record_paces(state, ids, event.outcome)
     with state.queue.batch_moves():
         update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     if event.outcome.freed_on:
         _on_services_exited(state, names, freed_agents, now_ms)
     effects = kill_tasks(state, event.outcome.tasks)
-    effects += prefetch_behind(state, event.outcome.began, now_ms)
     return effects + _confirm(state.agents, command.updates, reports)
 
 
@@ -142,21 +170,19 @@ def _on_services_exited(
                 keep_room_for_replacements(state, job.info.name, now_ms)
 
 
-def _record_pace(
-    jobs: JobsState,
-    paces: Mapping[JobName, Pace],
-    ids: Mapping[TaskId, InstanceId],
-    outcome: Applied,
-    now_ms: int,
-) -> None:
-    done = (update.task_id for update in outcome.reports if update.state is TaskState.FINISHED)
-    followed = Counter(task.instance_id.job for task in outcome.began)
-    for name, number in Counter(ids[task_id].job for task_id in done).items():
-        pace = paces.get(name)
-        if pace is not None:
-            # Count what ran before the command: the finished instances, not their successors.
-            running = jobs.number_running(name) + number - followed[name]
-            pace.record_finished(number, running, now_ms)
+def _record_paces(state: JobScheduler, ids: Mapping[TaskId, InstanceId], outcome: Applied) -> None:
+    for task, result in outcome.ranges:
+        assert task.open_range is not None
+        if pace := state.paces.get(task.instance_id.job):
+            pace.record_range(1 + len(task.open_range.followers), result)
+    firsts = {task.info.task_id for task, result in outcome.ranges if result.runs}
+    for update in outcome.reports:
+        if update.state is not TaskState.FINISHED or update.task_id in firsts:
+            continue
+        job = state.registry.jobs.records.get(ids[update.task_id].job)
+        if job is not None and update.summary is not None and can_have_ranges(state, job):
+            pace = state.paces.setdefault(job.info.name, Pace())
+            pace.record_success(update.agent_id, update.summary.run_ms)
 
 
 def _record_report_time(

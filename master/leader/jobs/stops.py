@@ -10,13 +10,13 @@ from trimast.master.leader.grace_periods import kill_tasks
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.memory.rollouts import Rollouts
 from trimast.master.leader.scheduler.memory.stops import StopBacklog
-from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.scheduler.queue_updates import (
     requeue_soon,
     restart_instances,
     stop_later,
     update_jobs,
 )
+from trimast.master.leader.scheduler.ranges import recall_ranges
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.services.replacements import keep_room_for_replacements
 from trimast.master.registry.command import Command
@@ -63,9 +63,10 @@ def on_job_action_decided(
     if has_new_version:  # It may fit and succeed where the previous version did not.
         state.waiting.blocked_by_services.pop(command.job, None)
         state.failing.forget(command.job)
+        state.paces.pop(command.job, None)
     update_jobs(state, (command.job,), now_ms)
     if command.action is JobAction.HOLD or has_new_version:
-        return revoke_prefetched(state.agents, prefetched_tasks(state.registry, command.job))
+        return recall_ranges(state, command.job)
     return []
 
 
@@ -122,7 +123,10 @@ def on_instances_stopped(
     keep_room_for_replacements(state, command.job, now_ms)
     for task in event.outcome.tasks:
         state.lost.check_at_ms.pop(task.agent_id, None)  # A move shortens the wait.
-    return kill_tasks(state, event.outcome.tasks)
+    effects = kill_tasks(state, event.outcome.tasks)
+    if isinstance(command, StopInstances) and command.reason is StopReason.WITHDRAWN:
+        effects += recall_ranges(state, command.job)
+    return effects
 
 
 def stop_attempts(

@@ -12,7 +12,7 @@ from trimast.model.ids import JOBS, JobName
 
 
 def list_attempts(registry: RegistryState, name: JobName) -> Iterator[TaskRecord]:
-    """Yield the tasks of the running and prefetched instances of a job."""
+    """Yield the tasks of the running instances of a job."""
     for number, instance in registry.jobs.instances.get(name, {}).items():
         if instance.is_running:
             yield registry.task_of_instance(name, number)

@@ -213,19 +213,18 @@ class AgentForecast:
         run_ms = allowed_run_ms(job)
         if run_ms is None:
             return self._guess(task)
-        last = self._find_last_prefetched(task)
-        if last.state in {TaskState.STAGING, TaskState.STARTING}:
-            due_ms = self._to_monotonic(last.launched_clock_ms) + START_MS
+        if task.state in {TaskState.STAGING, TaskState.STARTING}:
+            due_ms = self._to_monotonic(task.launched_clock_ms) + START_MS
             rest_ms = run_ms + allowed_stop_ms(job)
-        elif self._may_have_started_too_late(last, job):
-            due_ms = self._to_monotonic(last.launched_clock_ms) + START_MS + run_ms
+        elif self._may_have_started_too_late(task, job):
+            due_ms = self._to_monotonic(task.launched_clock_ms) + START_MS + run_ms
             rest_ms = allowed_stop_ms(job)
         elif job.run.store:
-            due_ms = self._to_monotonic(last.running_since_ms or last.launched_clock_ms) + run_ms
+            due_ms = self._to_monotonic(task.running_since_ms or task.launched_clock_ms) + run_ms
             rest_ms = allowed_stop_ms(job)
         else:
             # Its agent stops it, so it is not overdue during the grace period.
-            due_ms = self._to_monotonic(last.running_since_ms or last.launched_clock_ms) + run_ms
+            due_ms = self._to_monotonic(task.running_since_ms or task.launched_clock_ms) + run_ms
             due_ms += allowed_stop_ms(job)
             rest_ms = 0
         late_ms = self._now_ms + NOTICE_MS - due_ms
@@ -261,14 +260,6 @@ class AgentForecast:
 
     def _expire_by(self, expires_ms: int) -> None:
         self._expires_ms = min(self._expires_ms, expires_ms)
-
-    def _find_last_prefetched(self, task: TaskRecord) -> TaskRecord:
-        """Return the last heir of a task's resources. It starts within seconds, or is revoked."""
-        registry = self._state.registry
-        task_id = task.info.task_id
-        while task_id in registry.next_of:
-            task_id = registry.next_of[task_id]
-        return registry.tasks[TaskKey(JOBS, task_id)]
 
     def _is_backfilled(self, task: TaskRecord, job: JobInfo) -> bool:
         reservation = self._reservation

@@ -82,7 +82,7 @@ def update_jobs(state: JobScheduler, names: Iterable[JobName], now_ms: int) -> N
             examine_soon(state, state.transfers, name, now_ms)
         is_over = job is not None and (job.ended_at_ms is not None or jobs.is_copying(job))
         if is_over and state.queue:
-            # No other job is prefetched behind it, so its room would idle until the next offers.
+            # Its room would otherwise idle until the next offers.
             state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     if state.reservations.has_released:
         state.offer_soon((), now_ms)
@@ -248,6 +248,8 @@ def _is_schedulable(state: JobScheduler, job: JobRecord, now_ms: int) -> bool:
     else:
         state.waiting.clear_retry(name)
     if not due:
+        if name in jobs.ranges:
+            state.waiting.back_off(name)  # An overdue range makes way for another one.
         return False
     # During an update, one version that services leave no room for must not block the others.
     is_set_aside = name in state.waiting.blocked_by_services and len(versions) == 1

@@ -1,6 +1,7 @@
 """Builds the order that tells an agent to run a task."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,6 +23,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
+from trimast.model.command import CommandInfo
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.choices import LOOPBACK_VARIABLE
@@ -35,6 +37,7 @@ from trimast.model.jobs.gangs import NODE_KEY
 from trimast.model.jobs.info import (
     JOBS,
     JobInfo,
+    command_of,
     has_own_loopback,
     options_of,
     outputs_of,
@@ -44,10 +47,14 @@ from trimast.model.jobs.info import (
 from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.provenance import find_commit
+from trimast.model.jobs.ranges import Follower
 from trimast.model.jobs.results import ResultPlan, attempt_prefix
 from trimast.model.jobs.variables import INHERITED_SECRET
 from trimast.model.releases import FeatureGate
 from trimast.model.task import TaskInfo, has_image
+
+FOLLOWER_CHARS_MAX: Final = 128 * 1024
+"""An order omits the followers beyond this size, which the agent's report then returns."""
 
 
 def run_task(state: JobScheduler, link_id: LinkId, task: TaskRecord) -> SendOrder:
@@ -139,7 +146,37 @@ def _order_for_job(state: JobScheduler, task: TaskRecord) -> RunTask:
         checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
         needs_lease=holds_lease(state, job, task),
+        followers=tuple(_describe_followers(version, task)),
     )
+
+
+def _describe_followers(job: JobInfo, task: TaskRecord) -> Iterator[Follower]:
+    """Yield how the command of each follower differs from that of its task."""
+    if task.open_range is None or task.open_range.is_given_up:
+        return
+
+    def find_command(number: int) -> CommandInfo:
+        return command_of(job, number, task.instance_id.attempt, task.info.command, ports=())
+
+    first = find_command(task.instance_id.number)
+    first_variables = dict(first.environment)
+    room = FOLLOWER_CHARS_MAX
+    for number in task.open_range.followers:
+        command = find_command(number)
+        variables = dict(command.environment)
+        changed = tuple(pair for pair in variables.items() if pair not in first_variables.items())
+        follower = Follower(
+            number,
+            command=None if command.value == first.value else command.value,
+            arguments=() if command.arguments == first.arguments else command.arguments,
+            environment=changed,
+        )
+        room -= len(follower.command or "") + sum(len(text) + 4 for text in follower.arguments)
+        room -= sum(len(name) + len(value) for name, value in changed)
+        has_same_names = variables.keys() == first_variables.keys()
+        if room < 0 or not has_same_names or number in task.open_range.withdrawn:
+            return
+        yield follower
 
 
 def _with_account(registry: RegistryState, job: JobRecord, task: TaskInfo) -> TaskInfo:

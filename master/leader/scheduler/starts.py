@@ -24,10 +24,10 @@ from trimast.master.leader.scheduler.feasibility import (
     unschedulable_reason,
 )
 from trimast.master.leader.scheduler.leases import has_shared_mounts
-from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.scheduler.probes import choose_probe
 from trimast.master.leader.scheduler.queue_updates import requeue, update_jobs, wake
+from trimast.master.leader.scheduler.ranges import choose_followers
 from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.scheduler.run_orders import run_task
 from trimast.master.leader.scheduler.state import JobScheduler
@@ -176,6 +176,8 @@ def _place(
     job = snapshot.job
     placed: dict[AgentId, list[int]] = {}
     new: list[int] = []
+    if state.is_limited_by_cpus(job.name):  # Its few ranges must not share the CPUs of one agent.
+        job = job.with_policy(strategy=Strategy.SPREAD)
     placer = Placer(job, snapshot.rooms.values(), state.ports)
     for number in numbers:
         instance = state.registry.jobs.instance(job.name, number)
@@ -296,6 +298,7 @@ def _promise(
     """Build the start command, and hold its resources until the log decides it."""
     info = job.info
     starts: list[AgentAssignment] = []
+    followers = choose_followers(state, job, placed, now_ms)
     for agent_id, started in placed.items():
         room = snapshot.rooms[agent_id]
         assignment = AgentAssignment(
@@ -305,6 +308,7 @@ def _promise(
             room.gpu_slots,
             has_shared_mounts=has_shared_mounts(state, agent_id),
             whole=room.whole,
+            followers=followers.get(agent_id, ()),
         )
         needed = _times(room.size_for(info), len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.policy.role), needed, info.name)
@@ -350,7 +354,6 @@ def on_instances_started(
             state.brake.assess(assignment.agent_id)
     if len(tasks) < len(command.numbers):
         state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
-    state.paces.setdefault(command.job, Pace(now_ms))
     effects = _retire_predecessors(state, command, now_ms)
     update_jobs(state, (command.job,), now_ms)
     for role in state.searches.behind_gang:

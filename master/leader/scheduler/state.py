@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from itertools import chain, islice, takewhile
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.frameworks.state import Frameworks
 from trimast.master.leader.results.inputs import InputLocator
@@ -16,11 +18,7 @@ from trimast.master.leader.scheduler.memory.failing_agents import FailingAgents
 from trimast.master.leader.scheduler.memory.inheritance import Inheritance
 from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.memory.preemption import PreemptionSearch
-from trimast.master.leader.scheduler.memory.proposals import (
-    PendingPrefetches,
-    PendingReports,
-    PendingStarts,
-)
+from trimast.master.leader.scheduler.memory.proposals import PendingReports, PendingStarts
 from trimast.master.leader.scheduler.memory.queue import JobQueue, QueuePolicy
 from trimast.master.leader.scheduler.memory.reservations import Reservations
 from trimast.master.leader.scheduler.memory.rollouts import Rollouts, SurgeClocks
@@ -40,6 +38,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.checkpoints import CheckpointSource
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import InstanceId, JobInfo
+from trimast.model.jobs.ranges import CUT_MS
 from trimast.model.ports import PortPicker
 
 WAITING_CHECKED: Final = 1_000
@@ -57,7 +56,7 @@ class JobScheduler(LeaderContext):
     Attributes:
         frameworks: The subject whose offers the scheduler may rescind.
         transfers: The work on copies, to which changed jobs are added.
-        paces: The measured instance duration of each running job.
+        paces: The measurements of each running job that may get ranges.
         scaling: The services with `scale`, in the order of their next examination.
         spreading: The services with several instances and `spread`, in the same kind of order.
         on_every_agent: The services with `every_agent`.
@@ -88,7 +87,6 @@ class JobScheduler(LeaderContext):
 
     # Proposals in flight.
     starts: PendingStarts = field(init=False)
-    prefetches: PendingPrefetches = field(default_factory=PendingPrefetches)
     reports: PendingReports = field(default_factory=PendingReports)
 
     # Room for jobs that find none.
@@ -143,9 +141,41 @@ class JobScheduler(LeaderContext):
         return attempt if instance.is_running else None
 
     def is_proposed(self, name: JobName, number: int) -> bool:
-        """Return whether a start or a prefetch of this instance is in flight."""
+        """Return whether a start of this instance is in flight, or a range has claimed it."""
         is_starting = number in self.starts.numbers.get(name, ())
-        return is_starting or number in self.prefetches.numbers.get(name, ())
+        return is_starting or bool(self._find_claimed(name) >> number & 1)
+
+    def _find_claimed(self, name: JobName) -> int:
+        """Return a bit set of the followers of a job's ranges, including proposed ones."""
+        return self.registry.jobs.claimed.get(name, 0) | self.starts.followers.get(name, 0)
+
+    def count_unclaimed(self, job: JobRecord) -> int:
+        return max(0, job.unstarted - self._find_claimed(job.info.name).bit_count())
+
+    def list_unclaimed(self, job: JobRecord) -> Iterator[int]:
+        """Yield the instances without an attempt that neither a start nor a range has taken."""
+        if claimed := self._find_claimed(job.info.name):
+            job = job.skipping_to(claimed.bit_length())
+            job = replace(job, again=job.again & ~claimed)
+        starting = self.starts.numbers.get(job.info.name, ())
+        return (number for number in job.never_tried if number not in starting)
+
+    @property
+    def cpus_milli(self) -> int:
+        return self.allocator.order.cluster.get("cpus", 0)
+
+    def count_ranges_left(self, name: JobName, clock_ms: ClusterMs) -> int:
+        """Return how many more ranges a job should have. Those that are overdue do not count."""
+        keys = self.registry.jobs.ranges.get(name, {})
+        tasks = map(self.registry.tasks.__getitem__, keys)
+        overdue = takewhile(lambda task: task.launched_clock_ms < clock_ms - 2 * CUT_MS, tasks)
+        running = len(keys) - len(list(overdue)) + self.starts.count(name)
+        return self.paces[name].count_ranges(self.cpus_milli) - running
+
+    def is_limited_by_cpus(self, name: JobName) -> bool:
+        """Return whether the measured use of CPUs limits the tasks of a job, besides its room."""
+        pace = self.paces.get(name)
+        return pace is not None and pace.busy is not None
 
     def is_down_in_update(self, name: JobName) -> bool:
         """Return whether an instance of a service waits during its rolling update or restart."""
@@ -202,6 +232,8 @@ class JobScheduler(LeaderContext):
         if awaits_digest(job):
             limit = min(limit, 1 - self.number_running(job.info.name))
         limit = min(limit, job.info.policy.max_parallel - self.number_running(job.info.name))
+        if self.is_limited_by_cpus(job.info.name):
+            limit = min(limit, self.count_ranges_left(job.info.name, clock_ms))
         return self.next_numbers(job, limit, clock_ms)
 
     def next_numbers(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:
@@ -209,7 +241,7 @@ class JobScheduler(LeaderContext):
         if limit <= 0:
             return []
         name = job.info.name
-        starting = self.starts.numbers.get(name, set()) | self.prefetches.numbers.get(name, set())
+        starting = self.starts.numbers.get(name, ())
         waiting = list(islice(self.registry.jobs.waiting.get(name, ()), WAITING_CHECKED))
         due = (
             number
@@ -226,7 +258,7 @@ class JobScheduler(LeaderContext):
         )
         found = list(islice(chain(overdue, due), limit))
         if len(waiting) < WAITING_CHECKED:
-            new = (number for number in job.never_tried if number not in starting)
+            new = self.list_unclaimed(job)
             matching = takewhile(lambda number: self._has_version(job, number), new)
             found += islice(matching, limit - len(found))
         return found

@@ -17,8 +17,8 @@ from trimast.master.leader.grace_periods import kill_tasks
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.memory.rollouts import Rollout, Rollouts
-from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.scheduler.queue_updates import stop_later, update_jobs
+from trimast.master.leader.scheduler.ranges import recall_ranges
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.services.deadlines import describe_stall, is_overdue
 from trimast.master.leader.services.health import is_instance_up, is_known_up
@@ -84,8 +84,7 @@ def on_job_changed(
         stop_later(state, name, now_ms)
     if name in state.on_every_agent:
         state.schedule_by(PeriodicTask.COVER_AGENTS, now_ms, now_ms)
-    # The limits under which these tasks were prefetched may have changed.
-    return revoke_prefetched(state.agents, prefetched_tasks(state.registry, name))
+    return recall_ranges(state, name)  # Their followers belong to the job as it was.
 
 
 def on_rollout_finished(

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.copies import with_copies, without_holders
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.bit_sets import numbers_in
 from trimast.master.registry.jobs.checkpoint_table import (
     Checkpoint,
     Holders,
@@ -19,7 +20,7 @@ from trimast.master.registry.jobs.checkpoint_table import (
     Resumption,
 )
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
-from trimast.master.registry.jobs.records import JobRecord, numbers_in
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JOBS, TaskKey

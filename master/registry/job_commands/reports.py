@@ -3,11 +3,19 @@
 from functools import partial
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.resumption import record_end
 from trimast.master.registry.command import Commit
 from trimast.master.registry.job_commands.adoption import defer_kill
+from trimast.master.registry.job_commands.ranges import (
+    describe_first,
+    find_result,
+    give_up_followers,
+    settle_range,
+    withdraw_followers,
+)
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.end_reasons import (
@@ -39,9 +47,10 @@ from trimast.master.registry.records import Account, TaskRecord
 from trimast.master.registry.results.needs import is_copied
 from trimast.master.registry.services.surges import abandon_outgoing
 from trimast.master.registry.state import RegistryState
-from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.gangs import NODE_LOST_EXIT_CODE
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.jobs.ranges import RangeResult
 from trimast.model.refusal import RefusalReason
 from trimast.model.releases import FeatureGate
 from trimast.model.resources import Resources
@@ -49,6 +58,18 @@ from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 FAILURES_MAX: Final = 100
+_MEMBERS_PER_REPORT: Final = 4
+"""So many successes in a range cost as much as one report."""
+
+
+class _Changes(Struct):
+    """The parts of an outcome, while they are gathered; see `Applied`."""
+
+    freed: list[tuple[AgentId, Account, Resources]] = field(default_factory=list)
+    stopped: list[TaskRecord] = field(default_factory=list)
+    taken: list[StatusUpdate] = field(default_factory=list)
+    heirs: list[TaskRecord] = field(default_factory=list)
+    ranges: list[tuple[TaskRecord, RangeResult]] = field(default_factory=list)
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -63,75 +84,107 @@ class UpdateInstanceStatuses(JobCommand):
     expects_copies: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        freed: list[tuple[AgentId, Account, Resources]] = []
-        stopped: list[TaskRecord] = []
-        taken: list[StatusUpdate] = []
-        successors: list[TaskId] = []
+        changes = _Changes()
         for update in self.updates:
             task = state.tasks.get(TaskKey(JOBS, update.task_id))
-            if task is None or task.fence != update.fence or not _is_new(state, task, update):
-                continue
-            update = replace(update, agent_id=task.agent_id)
-            if (
-                update.state is TaskState.KILLED
-                and task.kill is None
-                and _is_unhealthy(task, update)
-            ):
-                update = _as_health_failure(task, update)
-            has_right_image = record_digest(state, task, update, commit.at_ms)
-            is_image_rejected = not has_right_image and update.state is TaskState.FINISHED
-            if is_image_rejected:
-                update = replace(update, state=TaskState.FAILED, exit_code=None, message=TAG_MOVED)
-            taken.append(update)
-            record_health(state, task, update)
-            note_written(state, task, update.state)
-            if self.expects_copies and _leaves_files(state, update):
-                _await_copies(state, task, commit.at_ms)
-            if update.state.is_terminal:
-                next_id = state.next_of.get(update.task_id)
-                released = state.drop_task(task, update)
-                if next_id is None:
-                    freed.append((task.agent_id, task.account, released))
-                else:
-                    successors.append(next_id)
-                    # After any other terminal state, the agent returns the successor.
-                    if update.state is TaskState.FINISHED:
-                        state.jobs.begin(state.tasks[TaskKey(JOBS, next_id)].instance_id)
-                stopped += _finish_attempt(
-                    state, task, update, commit.at_ms, is_image_rejected=is_image_rejected
-                )
-                continue
-            state.jobs.begin(task.instance_id)
-            running = replace(
-                task,
-                state=update.state,
-                latest=replace(update, uuid=b"", task_id=task.info.task_id, fence=task.fence),
-                sequence=max(task.sequence, update.sequence),
-                may_lack_reports=False,
-            )
-            if _starts_clock(state, task, update):
-                running = replace(running, running_since_ms=commit.clock_ms)
-            state.replace_task(running)
-            if not has_right_image:
-                stopped += _restart(state, running, commit)
-        began = (state.tasks.get(TaskKey(JOBS, task_id)) for task_id in successors)
+            if task is not None and task.fence == update.fence and _is_new(state, task, update):
+                self._take(state, task, replace(update, agent_id=task.agent_id), commit, changes)
         return Applied(
-            freed_on=tuple(freed),
-            tasks=tuple(stopped),
-            reports=tuple(taken),
-            began=tuple(task for task in began if task is not None and task.holds_resources),
+            freed_on=tuple(changes.freed),
+            tasks=tuple(changes.stopped),
+            reports=tuple(changes.taken),
+            began=tuple(changes.heirs),
+            ranges=tuple(changes.ranges),
         )
+
+    def _take(
+        self,
+        state: RegistryState,
+        task: TaskRecord,
+        update: StatusUpdate,
+        commit: Commit,
+        changes: _Changes,
+    ) -> None:
+        result = None if task.open_range is None else find_result(task, update)
+        if update.range_result is not None:
+            update = replace(update, range_result=None)
+        if update.state is TaskState.KILLED and task.kill is None and _is_unhealthy(task, update):
+            update = _as_health_failure(task, update)
+        has_right_image = record_digest(state, task, update, commit.at_ms)
+        is_image_rejected = not has_right_image and update.state is TaskState.FINISHED
+        if is_image_rejected:
+            update = replace(update, state=TaskState.FAILED, exit_code=None, message=TAG_MOVED)
+        changes.taken.append(update)
+        record_health(state, task, update)
+        note_written(state, task, update.state)
+        if self.expects_copies and _leaves_files(state, update, result):
+            _await_copies(state, task, commit.at_ms)
+        if update.state.is_terminal:
+            _drop_task(state, task, update, result, commit.at_ms, changes)
+            if result is not None:
+                update = describe_first(update, result)
+            changes.stopped += _finish_attempt(
+                state, task, update, commit.at_ms, is_image_rejected=is_image_rejected
+            )
+            return
+        state.jobs.begin(task.instance_id)
+        running = replace(
+            task,
+            state=update.state,
+            latest=replace(update, uuid=b"", task_id=task.info.task_id, fence=task.fence),
+            sequence=max(task.sequence, update.sequence),
+            may_lack_reports=False,
+            open_range=task.open_range if result is None else None,
+        )
+        if _starts_clock(state, task, update):
+            running = replace(running, running_since_ms=commit.clock_ms)
+        state.replace_task(running)
+        if result is not None:
+            settle_range(state, task, result, commit.at_ms)
+            changes.ranges.append((task, result))
+        if not has_right_image:
+            changes.stopped += _restart(state, running, commit)
 
     def __str__(self) -> str:
         return ", ".join(f"task {update.task_id} is {update.state}" for update in self.updates)
 
     @property
     def weight(self) -> int:
-        return weight_of(len(self.updates))
+        results = filter(None, (update.range_result for update in self.updates))
+        members = sum(len(result.runs) for result in results)
+        return weight_of(len(self.updates) + members // _MEMBERS_PER_REPORT)
 
     @property
     def since(self) -> int:
         return FeatureGate.KEEP_RESULTS if self.expects_copies else self.SINCE
+
+
+def _drop_task(
+    state: RegistryState,
+    task: TaskRecord,
+    update: StatusUpdate,
+    result: RangeResult | None,
+    at_ms: int,
+    changes: _Changes,
+) -> None:
+    """Remove a task that has terminated, and free its resources unless another task takes them."""
+    if task.open_range is not None and not task.open_range.is_given_up and result is None:
+        job = state.jobs.records[task.instance_id.job]
+        state.jobs.put(give_up_followers(state, job, task.key), at_ms)
+    next_id = state.next_of.get(update.task_id)
+    released = state.drop_task(task, update)
+    heir = None
+    if result is not None:
+        heir = settle_range(state, task, result, at_ms)
+        changes.ranges.append((task, result))
+    if heir is not None:
+        changes.heirs.append(heir)
+        if heir.kill is not None:
+            changes.stopped.append(heir)
+    elif next_id is None:
+        changes.freed.append((task.agent_id, task.account, released))
+    elif update.state is TaskState.FINISHED:  # Otherwise the agent returns the prefetched task.
+        state.jobs.begin(state.tasks[TaskKey(JOBS, next_id)].instance_id)
 
 
 def _is_empty(state: RegistryState, update: StatusUpdate) -> bool:
@@ -140,8 +193,10 @@ def _is_empty(state: RegistryState, update: StatusUpdate) -> bool:
     return summary.is_silent and state.follows(FeatureGate.KEEP_RESULTS)
 
 
-def _leaves_files(state: RegistryState, update: StatusUpdate) -> bool:
+def _leaves_files(state: RegistryState, update: StatusUpdate, result: RangeResult | None) -> bool:
     """Return whether an update may end an instance with files that get a second holder."""
+    if result is not None and result.runs:
+        return not all(run.is_silent for run in result.runs)
     if update.state is TaskState.FINISHED:
         return not _is_empty(state, update)
     return update.state is TaskState.FAILED and state.follows(FeatureGate.COPY_LAST_ATTEMPTS)
@@ -385,6 +440,7 @@ def _finish_replaced_attempt(
     state.jobs.attempts.add(job.info.name, record)
     stopped: list[TaskRecord] = []
     if instance.is_running:
+        job = give_up_followers(state, job, TaskKey(JOBS, replacement))
         stopped.append(abandon_task(state, replacement, StopReason.DONE))
     state.jobs.set_instance(job.info.name, record.number, None)
     record_end(state, job, record, fence=fence)
@@ -432,7 +488,9 @@ class StopInstances(JobCommand):
         if self.reason is StopReason.MOVED and job.info.policy.is_at_most_once:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         gives_up = is_withdrawn or self.reason is StopReason.LOST
-        for number in move_to_version(state.jobs, job, self.numbers, self.version):
+        claimed = withdraw_followers(state, job, self.numbers) if is_withdrawn else set()
+        numbers = tuple(number for number in self.numbers if number not in claimed)
+        for number in move_to_version(state.jobs, job, numbers, self.version):
             if job.cancelled or number >= job.info.count:
                 stopped += abandon_outgoing(state, self.job, number)
             instance = state.jobs.instance(self.job, number)
@@ -477,7 +535,7 @@ def can_await_successor(state: RegistryState, attempt: InstanceId) -> bool:
     """Return whether an attempt on an absent agent stays wanted until its successor starts.
 
     Any other attempt is given up after `lost_after`: it is stopping or replaced anyway, it has not
-    begun, or no successor could start beside it.
+    begun, it is a range, or no successor could start beside it.
     """
     job = state.jobs.records.get(attempt.job)
     instance = state.jobs.instance(attempt.job, attempt.number)
@@ -496,6 +554,8 @@ def can_await_successor(state: RegistryState, attempt: InstanceId) -> bool:
     if not instance.is_running or instance.is_prefetched or instance.outgoing is not None:
         return False
     task = state.task_of_instance(attempt.job, attempt.number)
+    if task.open_range is not None:
+        return False
     # After a retry with more memory, the quota of the attempt is too small for its successor.
     return task.kill is None and task.info.resources.covers(job.info.run.template.resources)
 
@@ -524,6 +584,7 @@ def give_up_attempt(
     if outcome is AttemptOutcome.LOST:
         lost = replace(lost, reason=EndReason.LOST)
     step = next_step(job.info, number, instance, lost)
+    job = give_up_followers(state, job, task.key)
     state.jobs.set_instance(job.info.name, number, None)
     record = replace(describe_unreported(state, task, StopReason.LOST), message=message)
     state.jobs.attempts.add(job.info.name, record)
@@ -536,7 +597,7 @@ def give_up_attempt(
         return job.without_result(number)
     assert isinstance(step, Instance)
     step = _with_restart_reason(step, "its agent was lost", was_declined=False)
-    if outcome is AttemptOutcome.LOST and not instance.is_prefetched:
+    if outcome is AttemptOutcome.LOST and not instance.is_prefetched and task.open_range is None:
         step = defer_kill(state, job, task, step)
     state.jobs.set_instance(job.info.name, number, step)
     return job

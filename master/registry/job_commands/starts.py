@@ -1,7 +1,8 @@
-"""Commands that start and prefetch instances of jobs."""
+"""Commands that start instances of jobs."""
 
 from collections.abc import Iterable, Iterator
 from itertools import repeat
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -9,6 +10,7 @@ from trimast.master.registry.checkpoints.resumption import choose_checkpoints
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.job_commands.concurrency import number_active
 from trimast.master.registry.job_commands.dependencies import is_blocked
+from trimast.master.registry.job_commands.ranges import claim_followers
 from trimast.master.registry.job_commands.reports import can_await_successor, give_up_attempt
 from trimast.master.registry.jobs.attempt_numbers import record_attempt
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
@@ -40,6 +42,9 @@ from trimast.model.resource_syntax import Quantities
 from trimast.model.resources import Resources
 from trimast.model.value import Value
 
+_CLAIMS_PER_START: Final = 50
+"""So many followers cost as much as the start of one instance."""
+
 
 class AgentAssignment(Value):
     """The instances to start on one agent.
@@ -50,6 +55,7 @@ class AgentAssignment(Value):
         gpu_slots: The slot of each instance, if the job requests a share of a GPU.
         has_shared_mounts: See `MachineReport`. It decides whether the attempts hold a lease.
         whole: What the instance of an exclusive job takes there, instead of its request.
+        followers: For each of `numbers`, the further members of its range; or () without ranges.
     """
 
     agent_id: AgentId
@@ -58,6 +64,7 @@ class AgentAssignment(Value):
     gpu_slots: tuple[int, ...] = ()
     has_shared_mounts: bool = False
     whole: Resources | None = None
+    followers: tuple[tuple[int, ...], ...] = ()
 
 
 class StartInstances(JobCommand):
@@ -80,6 +87,8 @@ class StartInstances(JobCommand):
 
     @property
     def since(self) -> int:
+        if any(start.followers for start in self.starts):
+            return FeatureGate.RANGES
         if any(start.has_shared_mounts for start in self.starts):
             return FeatureGate.LEASES_FOLLOW_MOUNTS
         if any(start.whole for start in self.starts):
@@ -114,6 +123,7 @@ class StartInstances(JobCommand):
         for assignment in self.starts:
             due = [n for n in assignment.numbers if n in waiting or n in replaced]
             del due[slots - len(started) :]
+            followers = dict(zip(assignment.numbers, assignment.followers, strict=False))
             # `_places_with_room` stops when the agent is full, so the other instances keep waiting.
             for number, (ports, gpu_slot) in zip(
                 due, _places_with_room(state, planned.info, assignment), strict=False
@@ -138,6 +148,8 @@ class StartInstances(JobCommand):
                     whole=assignment.whole,
                 )
                 claim_volumes(state, planned.info, task)
+                if followers.get(number):
+                    job, task = claim_followers(state, job, task, followers[number])
                 started.append(task)
                 job = with_attempt(job, task)
         choose_checkpoints(state, job, started)
@@ -149,7 +161,8 @@ class StartInstances(JobCommand):
 
     @property
     def weight(self) -> int:
-        return weight_of(len(self.numbers))
+        ranges = (followers for start in self.starts for followers in start.followers)
+        return weight_of(len(self.numbers) + sum(map(len, ranges)) // _CLAIMS_PER_START)
 
 
 def _give_up_predecessor(
@@ -274,7 +287,10 @@ def open_instances(
     name = job.info.name
     job = assign_slurm_ids(state, job)
     waiting: dict[int, Instance] = {}
+    claimed = state.jobs.claimed.get(name, 0)
     for number in numbers:
+        if claimed >> number & 1:
+            continue
         instance = state.jobs.instance(name, number)
         if instance is None:
             if job.again >> number & 1 and number < job.info.count:
@@ -324,11 +340,10 @@ def _places_with_room(
         yield ports, slot
 
 
-# Prefetching: instances are sent to an agent before it has room for them.
+# Prefetching: no leader of this release proposes it, but logs and rolling upgrades still have it.
 #
-# Each one is queued behind another task of its job and uses no resources while it waits. When that
-# task finishes, the agent immediately starts the next one on the same resources and reports both
-# later, so the CPU does not idle while waiting for the masters.
+# A prefetched instance is queued behind another task of its job, and uses no resources while it
+# waits. When that task finishes, the instance takes over its resources.
 
 
 class PrefetchQueue(Value):

@@ -9,6 +9,7 @@ from msgspec.structs import astuple, replace
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.attempts import Attempt
+from trimast.master.registry.jobs.bit_sets import numbers_in
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
@@ -306,7 +307,7 @@ class JobRecord(Value):
         done: How many instances have succeeded.
         failed: A bit set of the numbers of failed instances.
         again: A bit set of instances that have no result and must be restarted, because the job
-            was retried or was cancelled while they ran.
+            was retried or was cancelled while they ran. It also has the followers of ranges.
         failures: The deciding attempts of the instances that have failed last, oldest first.
         held: Why the job is held and starts nothing, or "" if it is not held.
         cancelled: Why the job was cancelled, or "" if it was not.
@@ -644,6 +645,13 @@ class JobRecord(Value):
         new = (-1 << self.next) & ~self.withdrawn
         return (self.again | new) & ((1 << end) - 1)
 
+    def skipping_to(self, end: int) -> JobRecord:
+        """Return the job with the new instances below `end` among those to start `again`."""
+        end = min(end, self.info.count)
+        if end <= self.next:
+            return self
+        return replace(self, next=end, again=self.unstarted_below(end))
+
     def is_unstarted(self, number: int) -> bool:
         """Return whether this instance has no result and no open attempt, and is still to run."""
         is_new = number >= self.next and not self.withdrawn >> number & 1
@@ -663,11 +671,3 @@ class JobRecord(Value):
         if not self.again:
             return 0  # This avoids building a mask with one bit for each instance.
         return self.again & ((1 << self.info.count) - 1)
-
-
-def numbers_in(bits: int) -> Iterator[int]:
-    """Yield the members of a bit set in ascending order."""
-    while bits:
-        lowest = bits & -bits
-        bits ^= lowest
-        yield lowest.bit_length() - 1

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import AttemptTable
+from trimast.master.registry.jobs.bit_sets import bits_of
 from trimast.master.registry.jobs.census import JobCensus
 from trimast.master.registry.jobs.checkpoint_table import CheckpointTable
 from trimast.master.registry.jobs.manifests import ManifestQueue, describe_job
@@ -52,6 +53,8 @@ class JobsState:
         instances: The open instances of each job that has any, by number.
         waiting: The open instances that are waiting for their next attempt.
         prefetched: The open instances that are waiting on their agent for another task to finish.
+        ranges: The tasks that claim followers, oldest first.
+        claimed: A bit set of those followers.
         postponed: The tasks that wait on their agents to start, or to upload their results.
         failing: The instances of services that have failed since they last ran well.
         surging: The instances of services that have an outgoing attempt.
@@ -82,6 +85,8 @@ class JobsState:
     instances: dict[JobName, dict[int, Instance]] = field(default_factory=dict)
     waiting: dict[JobName, dict[int, None]] = field(default_factory=dict)
     prefetched: dict[JobName, dict[int, None]] = field(default_factory=dict)
+    ranges: dict[JobName, dict[TaskKey, None]] = field(default_factory=dict)
+    claimed: dict[JobName, int] = field(default_factory=dict)
     postponed: dict[JobName, dict[TaskKey, None]] = field(default_factory=dict)
     failing: dict[JobName, dict[int, None]] = field(default_factory=dict)
     surging: dict[JobName, dict[int, None]] = field(default_factory=dict)
@@ -540,6 +545,15 @@ class JobsState:
             self.survivors_on[agent_id] = survivors
         for survivor in survivors:
             add_key(self.survivors_of.setdefault(survivor.job, {}), survivor.number, survivor)
+
+    def count_range(self, job: JobName, key: TaskKey, followers: tuple[int, ...], by: int) -> None:
+        """Let a task claim (1) or release (-1) its followers."""
+        if by > 0:
+            add_key(self.ranges, job, key)
+        else:
+            drop_key(self.ranges, job, key)
+        if claimed := self.claimed.pop(job, 0) ^ bits_of(followers):
+            self.claimed[job] = claimed
 
     def count_task(self, job: JobName, agent_id: AgentId, by: int) -> None:
         """Count a task of the job as started (1) or finished (-1) on this agent."""

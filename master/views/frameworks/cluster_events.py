@@ -97,7 +97,8 @@ def cluster_events(
         case PrefetchInstances():
             return [TaskAdded(task) for task in outcome.tasks]
         case UpdateInstanceStatuses():
-            updates = [TaskUpdated(update) for update in outcome.reports]
+            updates: list[ClusterEvent] = [TaskUpdated(update) for update in outcome.reports]
+            updates += map(TaskAdded, outcome.began)
             are_last = outcome.freed_on and not registry.number_holding_of(JOBS)
             if are_last:
                 return [*updates, FrameworkRemoved(JOBS)]

@@ -800,6 +800,7 @@ class Hello(_message.Message):
     COPIES_RESULTS_FIELD_NUMBER: _builtins.int
     HOLDS_LEASES_FIELD_NUMBER: _builtins.int
     SEALS_RESULTS_FIELD_NUMBER: _builtins.int
+    RUNS_RANGES_FIELD_NUMBER: _builtins.int
     CAN_BE_NODE_FIELD_NUMBER: _builtins.int
     HAS_SHARED_MOUNTS_FIELD_NUMBER: _builtins.int
     EXCHANGES_FILES_FIELD_NUMBER: _builtins.int
@@ -837,6 +838,7 @@ class Hello(_message.Message):
     copies_results: _builtins.bool
     holds_leases: _builtins.bool
     seals_results: _builtins.bool
+    runs_ranges: _builtins.bool
     can_be_node: _builtins.bool
     """It can be one of the machines of a job with `nodes`."""
     has_shared_mounts: _builtins.bool
@@ -889,6 +891,7 @@ class Hello(_message.Message):
         copies_results: _builtins.bool = ...,
         holds_leases: _builtins.bool = ...,
         seals_results: _builtins.bool = ...,
+        runs_ranges: _builtins.bool = ...,
         can_be_node: _builtins.bool = ...,
         has_shared_mounts: _builtins.bool = ...,
         exchanges_files: _builtins.bool = ...,
@@ -897,7 +900,7 @@ class Hello(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "exchanges_files", b"exchanges_files", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "seals_results", b"seals_results", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_be_node", b"can_be_node", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "exchanges_files", b"exchanges_files", "has_shared_mounts", b"has_shared_mounts", "health_error", b"health_error", "holds_leases", b"holds_leases", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "runs_ranges", b"runs_ranges", "seals_results", b"seals_results", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1245,6 +1248,7 @@ class Launch(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     SECRETS_FIELD_NUMBER: _builtins.int
     CHECKPOINT_FIELD_NUMBER: _builtins.int
+    FOLLOWERS_FIELD_NUMBER: _builtins.int
     template: _builtins.bytes
     """A serialized LaunchTemplate. The instances of a job mostly share it, so both sides cache its
     conversion. The other fields are those in which instances differ.
@@ -1274,6 +1278,8 @@ class Launch(_message.Message):
 
     @_builtins.property
     def checkpoint(self) -> Global___CheckpointPlan: ...
+    @_builtins.property
+    def followers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Follower]: ...
     def __init__(
         self,
         *,
@@ -1290,14 +1296,49 @@ class Launch(_message.Message):
         results: Global___ResultPlan | None = ...,
         secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
         checkpoint: Global___CheckpointPlan | None = ...,
+        followers: _abc.Iterable[Global___Follower] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "options", b"options", "results", b"results"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "arguments", b"arguments", "checkpoint", b"checkpoint", "command", b"command", "environment", b"environment", "fence", b"fence", "name", b"name", "options", b"options", "predecessor", b"predecessor", "results", b"results", "secrets", b"secrets", "task_id", b"task_id", "template", b"template"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "arguments", b"arguments", "checkpoint", b"checkpoint", "command", b"command", "environment", b"environment", "fence", b"fence", "followers", b"followers", "name", b"name", "options", b"options", "predecessor", b"predecessor", "results", b"results", "secrets", b"secrets", "task_id", b"task_id", "template", b"template"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Launch: _TypeAlias = Launch  # noqa: Y015
+
+@_typing.final
+class Follower(_message.Message):
+    """A further member of a range; see trimast/model/jobs/ranges.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    COMMAND_FIELD_NUMBER: _builtins.int
+    ARGUMENTS_FIELD_NUMBER: _builtins.int
+    ENVIRONMENT_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    command: _builtins.str
+    @_builtins.property
+    def arguments(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def environment(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        number: _builtins.int = ...,
+        command: _builtins.str | None = ...,
+        arguments: _abc.Iterable[_builtins.str] | None = ...,
+        environment: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_command", b"_command", "command", b"command"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_command", b"_command", "arguments", b"arguments", "command", b"command", "environment", b"environment", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__command: _TypeAlias = _typing.Literal["command"]  # noqa: Y015
+    _WhichOneofArgType__command: _TypeAlias = _typing.Literal["_command", b"_command"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__command) -> _WhichOneofReturnType__command | None: ...
+
+Global___Follower: _TypeAlias = Follower  # noqa: Y015
 
 @_typing.final
 class LaunchTemplate(_message.Message):
@@ -1923,7 +1964,7 @@ class KillTask(_message.Message):
     grace_ms: _builtins.int
     """The time between SIGTERM and SIGKILL. Defaults to the task's grace period, then the agent's."""
     unless_started: _builtins.bool
-    """Only revoke a prefetched task that has not started yet."""
+    """Kill nothing, but return the instances that have not started yet."""
     def __init__(
         self,
         *,

@@ -185,6 +185,61 @@ class StatusUpdate(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class MemberRun(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ENDED_AT_MS_FIELD_NUMBER: _builtins.int
+        RUN_MS_FIELD_NUMBER: _builtins.int
+        CPU_MS_FIELD_NUMBER: _builtins.int
+        PEAK_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+        IS_SILENT_FIELD_NUMBER: _builtins.int
+        ended_at_ms: _builtins.int
+        run_ms: _builtins.int
+        cpu_ms: _builtins.int
+        peak_memory_bytes: _builtins.int
+        is_silent: _builtins.bool
+        def __init__(
+            self,
+            *,
+            ended_at_ms: _builtins.int = ...,
+            run_ms: _builtins.int = ...,
+            cpu_ms: _builtins.int = ...,
+            peak_memory_bytes: _builtins.int = ...,
+            is_silent: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_ms", b"cpu_ms", "ended_at_ms", b"ended_at_ms", "is_silent", b"is_silent", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class RangeResult(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        RUNS_FIELD_NUMBER: _builtins.int
+        HEIR_FIELD_NUMBER: _builtins.int
+        BUSY_MILLI_FIELD_NUMBER: _builtins.int
+        heir: _builtins.int
+        busy_milli: _builtins.int
+        @_builtins.property
+        def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatusUpdate.MemberRun]: ...
+        def __init__(
+            self,
+            *,
+            runs: _abc.Iterable[Global___StatusUpdate.MemberRun] | None = ...,
+            heir: _builtins.int | None = ...,
+            busy_milli: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["_heir", b"_heir", "heir", b"heir"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["_heir", b"_heir", "busy_milli", b"busy_milli", "heir", b"heir", "runs", b"runs"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        _WhichOneofReturnType__heir: _TypeAlias = _typing.Literal["heir"]  # noqa: Y015
+        _WhichOneofArgType__heir: _TypeAlias = _typing.Literal["_heir", b"_heir"]  # noqa: Y015
+        def WhichOneof(self, oneof_group: _WhichOneofArgType__heir) -> _WhichOneofReturnType__heir | None: ...
+
     FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
     TASK_ID_FIELD_NUMBER: _builtins.int
     AGENT_ID_FIELD_NUMBER: _builtins.int
@@ -208,6 +263,7 @@ class StatusUpdate(_message.Message):
     CONTAINER_FIELD_NUMBER: _builtins.int
     SUMMARY_FIELD_NUMBER: _builtins.int
     START_ERROR_FIELD_NUMBER: _builtins.int
+    RANGE_RESULT_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     task_id: _builtins.str
     agent_id: _builtins.str
@@ -236,6 +292,8 @@ class StatusUpdate(_message.Message):
     def container(self) -> Global___StatusUpdate.ContainerStatus: ...
     @_builtins.property
     def summary(self) -> Global___StatusUpdate.Summary: ...
+    @_builtins.property
+    def range_result(self) -> Global___StatusUpdate.RangeResult: ...
     def __init__(
         self,
         *,
@@ -262,10 +320,11 @@ class StatusUpdate(_message.Message):
         container: Global___StatusUpdate.ContainerStatus | None = ...,
         summary: Global___StatusUpdate.Summary | None = ...,
         start_error: _builtins.str | None = ...,
+        range_result: Global___StatusUpdate.RangeResult | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "_start_error", b"_start_error", "check", b"check", "container", b"container", "executor_id", b"executor_id", "exit_code", b"exit_code", "healthy", b"healthy", "limitation", b"limitation", "reason", b"reason", "signal", b"signal", "start_error", b"start_error", "summary", b"summary"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "_start_error", b"_start_error", "check", b"check", "container", b"container", "executor_id", b"executor_id", "exit_code", b"exit_code", "healthy", b"healthy", "limitation", b"limitation", "range_result", b"range_result", "reason", b"reason", "signal", b"signal", "start_error", b"start_error", "summary", b"summary"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "_start_error", b"_start_error", "agent_id", b"agent_id", "check", b"check", "container", b"container", "data", b"data", "executor_id", b"executor_id", "exit_code", b"exit_code", "fence", b"fence", "framework_id", b"framework_id", "healthy", b"healthy", "is_paused", b"is_paused", "labels", b"labels", "limitation", b"limitation", "message", b"message", "reason", b"reason", "sequence", b"sequence", "signal", b"signal", "source", b"source", "start_error", b"start_error", "state", b"state", "summary", b"summary", "task_id", b"task_id", "timestamp_ms", b"timestamp_ms", "uuid", b"uuid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id", "_exit_code", b"_exit_code", "_healthy", b"_healthy", "_reason", b"_reason", "_signal", b"_signal", "_start_error", b"_start_error", "agent_id", b"agent_id", "check", b"check", "container", b"container", "data", b"data", "executor_id", b"executor_id", "exit_code", b"exit_code", "fence", b"fence", "framework_id", b"framework_id", "healthy", b"healthy", "is_paused", b"is_paused", "labels", b"labels", "limitation", b"limitation", "message", b"message", "range_result", b"range_result", "reason", b"reason", "sequence", b"sequence", "signal", b"signal", "source", b"source", "start_error", b"start_error", "state", b"state", "summary", b"summary", "task_id", b"task_id", "timestamp_ms", b"timestamp_ms", "uuid", b"uuid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__executor_id: _TypeAlias = _typing.Literal["executor_id"]  # noqa: Y015
     _WhichOneofArgType__executor_id: _TypeAlias = _typing.Literal["_executor_id", b"_executor_id"]  # noqa: Y015

@@ -500,7 +500,7 @@ def run_info(
     """
     mapped = _map_ports(task)
     ports = tuple(mapped.values())
-    command = _command_of(job, number, attempt, task.command, ports)
+    command = command_of(job, number, attempt, task.command, ports)
     if peers:
         defaults = _describe_world(job, number, attempt, task, peers)
         gang_variables = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
@@ -583,9 +583,10 @@ def _with_ports(task: TaskInfo, mapped: dict[int, int]) -> ContainerInfo | None:
     return container
 
 
-def _command_of(
+def command_of(
     job: JobInfo, number: int, attempt: int, command: CommandInfo, ports: tuple[int, ...]
 ) -> CommandInfo:
+    """Return the command of an attempt, with its variables and its item."""
     variables = [
         ("TRIMAST_JOB", name_of(job.name)),
         ("TRIMAST_TASK_NUMBER", str(number)),

@@ -1,63 +1,93 @@
-"""Measures how long a job's instances run, to decide how many to prefetch."""
+"""Measures the instances of a job, to decide whether it gets ranges, how large, and how many."""
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
-AHEAD_MS: Final = 300
-"""The amount of work to prefetch behind each running instance.
+from trimast.model.ids import AgentId
+from trimast.model.jobs.ranges import MEMBERS_MAX, RANGE_MS, RangeResult
 
-It exceeds the time that a busy machine needs to report an exit, commit it and send the next
-instance.
-"""
-SHORT_MS: Final = 1_000
-"""Longer instances are not prefetched, because the gap between them does not matter."""
-PREFETCH_DEPTH_MAX: Final = 16
-INITIAL_PREFETCH_DEPTH: Final = 2
-"""The number of instances to prefetch before their duration is known."""
-FIRST_RUNNING_MAX: Final = 16
-"""The most running instances for which to prefetch before their duration is known.
-
-If they turn out to be long, the prefetched instances must be revoked.
-"""
+SHORT_MS: Final = 200
+"""Ranges are tried once an instance has succeeded within this time."""
+SUCCESSES_MIN: Final = 4
+MEMBERS_MIN: Final = 4
+"""A range costs about as much as so many tasks."""
+FIRST_MEMBERS: Final = 16
+SMALLEST_MS: Final = 150
+"""The last instances of a job are divided among its ranges, but not into less work than this."""
+PAUSE_SUCCESSES: Final = 64
+"""After ranges have failed to pay, so many instances run alone. That doubles each time."""
+_GOOD_YIELD: Final = 32
+_WEIGHT: Final = 0.25
+"""The weight of the newest range in the moving averages."""
 
 
 class Pace(Struct):
-    """The measured duration of a job's instances.
+    """What a leader has measured about one job.
 
     Attributes:
-        since_ms: The start of the current measurement.
-        finished: The number of instances that have finished since then.
-        each_ms: The average duration of an instance, or None until the first one finishes.
+        proven: The agents on which an instance has succeeded.
+        awaited: The successes outside of ranges that are missing before ranges are tried.
+        fastest_ms: The shortest of those successes, or None.
+        each_ms: The average time that a member takes, or None before the first range.
+        busy: The average share of its time in which a range wants a CPU, or None.
+        yielded: The average number of members that succeed before a range ends early.
     """
 
-    since_ms: int
-    finished: int = 0
-    each_ms: int | None = None
+    proven: set[AgentId] = field(default_factory=set)
+    awaited: int = SUCCESSES_MIN
+    pauses: int = 0
+    fastest_ms: int | None = None
+    each_ms: float | None = None
+    busy: float | None = None
+    yielded: float = 2 * MEMBERS_MIN
 
-    def record_finished(self, number: int, running: int, now_ms: int) -> None:
-        """Record that `number` instances have finished while `running` ran in parallel."""
-        self.finished += number
-        # Instances that started together finish together, so measure over a whole wave of them.
-        if self.each_ms is None or self.finished >= running:
-            self.each_ms = (now_ms - self.since_ms) * max(running, 1) // self.finished
-            self.since_ms = now_ms
-            self.finished = 0
+    @property
+    def is_short(self) -> bool:
+        return self.awaited <= 0 and self.fastest_ms is not None and self.fastest_ms <= SHORT_MS
 
-    def prefetch_depth(self, running: int, left: int) -> int:
-        """Return how many instances to prefetch behind each running one.
+    def record_success(self, agent_id: AgentId, run_ms: int) -> None:
+        """Record an instance that has been a task of its own."""
+        self.proven.add(agent_id)
+        self.awaited -= 1
+        if run_ms:
+            self.fastest_ms = min(run_ms, self.fastest_ms or run_ms)
+
+    def record_range(self, members: int, result: RangeResult) -> None:
+        if not self.is_short:
+            return  # It was started before the pause.
+        runs = result.runs
+        if runs:
+            span_ms = runs[-1].ended_at_ms - runs[0].ended_at_ms + runs[0].run_ms
+            self.each_ms = _average(self.each_ms, max(1, span_ms) / len(runs))
+            self.busy = _average(self.busy, min(max(result.busy_milli, 1), 1000) / 1000)
+        yielded = _GOOD_YIELD if len(runs) == members else min(len(runs), _GOOD_YIELD)
+        self.yielded = _average(self.yielded, yielded)
+        if self.yielded < MEMBERS_MIN:
+            self.awaited = PAUSE_SUCCESSES << self.pauses
+            self.pauses += 1
+            self.fastest_ms = self.each_ms = self.busy = None
+            self.yielded = 2 * MEMBERS_MIN
+
+    def count_ranges(self, cpus_milli: int) -> int:
+        """Return how many ranges keep these CPUs busy. Further ones would only start runners."""
+        return 1 + max(1, int(cpus_milli / 1000 / (self.busy or 1)))
+
+    def count_members(self, left: int, parallel: int) -> int:
+        """Return the size of the next range.
 
         Args:
-            left: The number of instances that have not started. The last ones are spread evenly.
+            left: The instances that no task has yet.
+            parallel: The tasks among which they are divided.
         """
-        left_per_slot = left // max(running, 1)
+        share = -(-left // parallel)
         if self.each_ms is None:
-            is_guess_cheap = (
-                running <= FIRST_RUNNING_MAX and left_per_slot > 2 * INITIAL_PREFETCH_DEPTH
-            )
-            if is_guess_cheap:
-                return INITIAL_PREFETCH_DEPTH
-            return 0
-        if self.each_ms > SHORT_MS:
-            return 0
-        return min(left_per_slot, PREFETCH_DEPTH_MAX, 1 + AHEAD_MS // max(self.each_ms, 1))
+            return min(share, FIRST_MEMBERS)
+        share = max(share, int(SMALLEST_MS / self.each_ms))
+        return min(share, max(MEMBERS_MIN, int(RANGE_MS / self.each_ms)), MEMBERS_MAX)
+
+
+def _average(before: float | None, sample: float) -> float:
+    if before is None:
+        return sample
+    return before + _WEIGHT * (sample - before)

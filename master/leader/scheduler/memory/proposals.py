@@ -9,9 +9,10 @@ from collections import Counter
 from msgspec import Struct, field
 
 from trimast.master.registry.collections import add_to, drop_key
-from trimast.master.registry.job_commands.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.job_commands.starts import StartInstances
+from trimast.master.registry.jobs.bit_sets import bits_of
 from trimast.model.gpu_shares import share_in
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.resources import Resources
 
 
@@ -24,12 +25,14 @@ class PendingStarts(Struct):
 
     Attributes:
         numbers: The numbers of these instances, by job.
+        followers: A bit set of the followers of these instances, by job.
         on_agents: The number of each job's proposed instances on each agent.
         by_agent: The jobs that have proposed instances on each agent.
         gpu_loads: The `SlotLoads` that these instances add on each agent. It is in the ledger.
     """
 
     numbers: dict[JobName, set[int]] = field(default_factory=dict)
+    followers: dict[JobName, int] = field(default_factory=dict)
     on_agents: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     by_agent: dict[AgentId, dict[JobName, None]] = field(default_factory=dict)
     gpu_loads: dict[AgentId, Counter[int]] = field(default_factory=dict)
@@ -48,6 +51,7 @@ class PendingStarts(Struct):
         counts = _count_by_agent(start)
         self.on_agents.setdefault(start.job, Counter()).update(counts)
         self.numbers.setdefault(start.job, set()).update(start.numbers)
+        self._toggle_followers(start)
         self._per_instance[start] = per_instance
         self._add_loads(start, share_in(per_instance))
         for agent_id in counts:
@@ -65,9 +69,16 @@ class PendingStarts(Struct):
         if not numbers:
             del self.numbers[start.job]
             del self.on_agents[start.job]
+        self._toggle_followers(start)
         per_instance = self._per_instance.pop(start)
         self._add_loads(start, -share_in(per_instance))
         return per_instance
+
+    def _toggle_followers(self, start: StartInstances) -> None:
+        ranges = (followers for assignment in start.starts for followers in assignment.followers)
+        bits = bits_of([number for followers in ranges for number in followers])
+        if followers := self.followers.pop(start.job, 0) ^ bits:
+            self.followers[start.job] = followers
 
     def _add_loads(self, start: StartInstances, milli: int) -> None:
         for assignment in start.starts:
@@ -77,31 +88,6 @@ class PendingStarts(Struct):
 
 def _count_by_agent(start: StartInstances) -> Counter[AgentId]:
     return Counter({assignment.agent_id: len(assignment.numbers) for assignment in start.starts})
-
-
-class PendingPrefetches(Struct):
-    """The instances in proposed `PrefetchInstances` commands.
-
-    Invariants:
-        - An instance is in at most one command, and so is the task that it is queued behind.
-
-    Attributes:
-        extended: The tasks behind which instances are being queued.
-        numbers: The numbers of these instances, by job.
-    """
-
-    extended: set[TaskId] = field(default_factory=set)
-    numbers: dict[JobName, set[int]] = field(default_factory=dict)
-
-    def begin(self, command: PrefetchInstances) -> None:
-        self.extended.update(line.behind for line in command.lines)
-        self.numbers.setdefault(command.job, set()).update(command.numbers)
-
-    def end(self, command: PrefetchInstances) -> None:
-        self.extended.difference_update(line.behind for line in command.lines)
-        self.numbers[command.job].difference_update(command.numbers)
-        if not self.numbers[command.job]:
-            del self.numbers[command.job]
 
 
 class PendingReports(Struct):

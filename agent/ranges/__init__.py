@@ -1,0 +1,1 @@
+"""Ranges: the runner that starts their members, and what the agent reads from it."""
