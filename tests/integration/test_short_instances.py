@@ -1,4 +1,4 @@
-"""Prefetched instances run once each, whichever process is killed meanwhile."""
+"""Instances in ranges run once each, whichever process is killed meanwhile."""
 
 import asyncio
 import signal

@@ -24,6 +24,7 @@ from trimast.master.registry.job_commands.limits import (
 )
 from trimast.master.registry.job_commands.reports import FAILURES_MAX
 from trimast.master.registry.jobs.attempt_numbers import choose_first_attempt
+from trimast.master.registry.jobs.bit_sets import numbers_in
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.history import (
     note_verdict,
@@ -39,7 +40,6 @@ from trimast.master.registry.jobs.records import (
     JobRecord,
     JobState,
     RolloutProgress,
-    numbers_in,
 )
 from trimast.master.registry.jobs.secrets import validate_secrets
 from trimast.master.registry.jobs.sizes import size_of_info

@@ -354,20 +354,3 @@ def test_an_environment_is_read_only_even_for_root(user: str) -> None:
         assert node.count_builds("built") == 1
 
     tell(story)
-
-
-def test_no_write_reaches_a_prefetched_instance() -> None:
-    async def story(node: BuildNode) -> None:
-        node.tasks.link.can_mount = False
-        first = node.start("until test -e done; do sleep 0.02; done")
-        second = node.start("python -c 'import tiny'; false", predecessor=first)
-        third = node.start(predecessor=second)
-        await node.next_event(first)
-        assert isinstance(await node.next_event(first), ev.ProcessStarted)
-        for module in node.caches.root.rglob("tiny.py"):
-            module.write_text("print(2)")
-        (node.sandbox_of(first) / "done").touch()
-        assert await node.finish(second) == "tiny"
-        assert "Revoked" in await node.finish(third)
-
-    tell(story)

@@ -67,18 +67,6 @@ def test_tasks_keep_the_rules_for_devices_under_which_the_agent_was_started(
         unit.rmdir()
 
 
-def test_a_task_takes_no_slot_in_which_other_devices_are_closed(device_rig: Rig) -> None:
-    device_rig.say_all(
-        [
-            device_rig.order("a", "true"),
-            device_rig.order("b", OPEN_ONES, predecessor="a", **without(ZERO)),
-            device_rig.order("c", OPEN_ONES, predecessor="b", **without(ZERO)),
-            device_rig.order("d", OPEN_ONES, predecessor="c", **without(FULL)),
-        ]
-    )
-    assert seen_by(device_rig, "b", "c", "d") == ["full", "full", "zero"]
-
-
 def test_they_stay_closed_also_to_commands_from_the_next_launcher(device_rig: Rig) -> None:
     start(device_rig, **without(ZERO))
     assert output(device_rig, OPEN_ONES) == "full\n"

@@ -65,10 +65,9 @@ def test_a_task_without_a_request_is_the_first_victim_of_a_full_machine(rig: Rig
     assert (large["exit_code"], large["memory"]) == (0, [])
 
 
-@pytest.mark.parametrize("more", [{}, {"predecessor": "job-0"}], ids=["forked", "prefetched"])
-def test_only_the_task_has_its_rss_limit_and_oom_score(rig: Rig, more: dict[str, str]) -> None:
+def test_only_the_task_has_its_rss_limit_and_oom_score(rig: Rig) -> None:
     show = f"{UNTIL_GO}; echo $(ulimit -Hm) $(cat /proc/self/oom_score_adj)"
-    rig.start("job", show, rss_bytes=64 << 20, oom_score_adj=1000, **more)
+    rig.start("job", show, rss_bytes=64 << 20, oom_score_adj=1000)
     report(rig, "job", "running")
     (rig.boxes / "go").touch()
     report(rig, "job")

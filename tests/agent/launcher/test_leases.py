@@ -51,17 +51,6 @@ def test_a_task_starts_only_with_a_lease(launcher: Rig) -> None:
     assert launcher.next()["phase"] == "revoked"
 
 
-def test_a_prefetched_task_waits_for_its_lease(launcher: Rig) -> None:
-    first = launcher.order("first", "true")
-    launcher.say_all([first, launcher.order("job", "true", lease=Lease(), predecessor="first")])
-    while launcher.next()["phase"] != "ended":
-        pass
-    launcher.say(type="ListTasks")
-    assert launcher.next() == {"type": "TaskList", "live": [], "done": ["first"]}
-    renew(launcher, 3600)
-    assert launcher.next()["launch"] == "job"
-
-
 def test_an_attempt_that_was_given_up_never_runs_again(launcher: Rig) -> None:
     start_and_freeze(launcher)
     launcher.say(type="SignalTask", launch="job", number=signal.SIGTERM, mark="by_order")

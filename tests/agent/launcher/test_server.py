@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness.launcher.rig import Plain, Rig, await_that, launch_id
 from trimast.agent.launcher.launch import Launch, report_of
-from trimast.agent.launcher.messages import LaunchPhase, TaskList, TaskReport
+from trimast.agent.launcher.messages import LaunchPhase, TaskReport
 from trimast.agent.launcher.processes import process_facts
 from trimast.agent.launcher.server import DELAY_S, LOCK_NAME, Outbox
 from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader
@@ -325,33 +325,12 @@ def exited(name: str) -> TaskReport:
     return report_of(Launch(launch_id(name), LaunchPhase.ENDED))
 
 
-def follow(outbox: Outbox, first: str, second: str, now_s: float) -> None:
-    outbox.record_successor(launch_id(first), launch_id(second))
-    outbox.add(running(second), now_s)
-    outbox.add(exited(first), now_s)
-
-
-def after_the_first_of_a_line() -> Outbox:
-    outbox = Outbox()
-    follow(outbox, "a", "b", 0)
-    assert outbox.take(0) == [exited("a")]
-    return outbox
-
-
 def test_tasks_outside_of_lines_are_reported_at_once() -> None:
     outbox = Outbox()
     for report in (running("a"), exited("a")):
         outbox.add(report, 0)
         assert outbox.take(0) == [report]
     assert outbox.next_s() is None
-
-
-def test_short_prefetched_tasks_are_reported_together_and_only_by_their_exits() -> None:
-    outbox = after_the_first_of_a_line()
-    follow(outbox, "b", "c", SOON_S)
-    follow(outbox, "c", "d", SOON_S)
-    assert (outbox.take(SOON_S), outbox.next_s()) == ([], DELAY_S)
-    assert outbox.take(DELAY_S) == [exited("b"), exited("c")]
 
 
 def test_the_start_of_a_longer_task_is_reported_after_the_delay() -> None:
@@ -364,10 +343,3 @@ def test_the_last_of_a_line_does_not_wait() -> None:
     outbox = after_the_first_of_a_line()
     outbox.add(exited("b"), SOON_S)
     assert (outbox.take(SOON_S), outbox.next_s()) == ([exited("b")], None)
-
-
-def test_a_response_does_not_overtake_earlier_exits() -> None:
-    outbox = after_the_first_of_a_line()
-    follow(outbox, "b", "c", SOON_S)
-    outbox.add(TaskList((launch_id("c"),), (launch_id("b"),)), SOON_S)
-    assert outbox.take(SOON_S) == [exited("b"), TaskList((launch_id("c"),), (launch_id("b"),))]

@@ -13,20 +13,18 @@ from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import AGENT, FRAMEWORK, KEY, OTHER, task_info
 from tests.harness.conditions import until
-from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import ProcessExited, ProcessStarted, StartFailed
 from trimast.agent.core.limits import Isolation
-from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.processes import process_facts
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.isolation import IsolationSettings
-from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer, PrefetchQueue
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.launcher_link import LauncherUnusable
 from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
-from trimast.model.ids import ExecutorId, LaunchId, TaskId, TaskKey
+from trimast.model.ids import ExecutorId, TaskId, TaskKey
 
 
 class Node:
@@ -336,43 +334,3 @@ def test_a_task_runs_as_its_user_who_owns_the_sandbox(run: Run, tmp_path: Path) 
         assert box.owner() == (box / "mine").owner() == (box / "stdout").owner() == "daemon"
 
     run(story)
-
-
-def test_a_task_behind_one_that_never_reached_the_launcher_is_revoked(run: Run) -> None:
-    async def story(node: Node) -> None:
-        node.start("true")
-        node.processes.cancel_start(KEY, 7)
-        order = StartProcess(AGENT, OTHER, 8, task_info(OTHER), "", predecessor=LaunchId(KEY, 7))
-        node.processes.start(order)
-        for key in (KEY, OTHER):
-            event = await node.event()
-            assert isinstance(event, StartFailed)
-            assert (event.key, event.is_revoked) == (key, True)
-
-    run(story)
-
-
-FIRST = StartTask(launch_id("a"), "/bin/true", (), {}, "/box", "out", "err", None)
-SECOND = StartTask(
-    launch_id("b"), "/bin/true", (), {}, "/box", "out", "err", None, predecessor=FIRST.launch
-)
-
-
-def test_an_order_follows_that_of_its_predecessor() -> None:
-    line = PrefetchQueue()
-    line.begin(FIRST.launch)
-    line.begin(SECOND.launch)
-    assert line.must_wait(SECOND)
-    assert not line.must_wait(FIRST)
-    assert line.release(FIRST.launch) == SECOND
-    assert not line.must_wait(SECOND), "the launcher knows the first one"
-
-
-@pytest.mark.parametrize("is_waiting", [True, False])
-def test_a_waiting_order_can_be_cancelled(is_waiting: bool) -> None:
-    line = PrefetchQueue()
-    line.begin(FIRST.launch)
-    if is_waiting:
-        line.must_wait(SECOND)
-    assert line.cancel(SECOND.launch) is is_waiting
-    assert line.release(FIRST.launch) is None

@@ -69,6 +69,7 @@ class Stage:
             uploader=unused,
             manifests=unused,
             holder=unused,
+            settler=unused,
             seal=lambda _key: None,
             volumes=unused,
             routes=unused,

@@ -4,11 +4,9 @@ from contextlib import suppress
 
 from prometheus_client import CollectorRegistry
 
-from tests.harness.agent.one_agent import agent_with_running_task, new_agent, prefetch
+from tests.harness.agent.one_agent import agent_with_running_task, new_agent
 from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.agent.core.log_effects import OrderRefusal
-from trimast.agent.mesos.inventory import list_executor_entries
-from trimast.agent.mesos.metrics import milli_in_use
 from trimast.agent.runtime.usage import TaskUsage
 from trimast.agent.server.metrics import (
     SAMPLE_INTERVAL_S,
@@ -45,14 +43,6 @@ def test_every_counter_exists_from_the_start() -> None:
     assert value("trimast_agent_probes_total", probe) == 0
     assert value("trimast_agent_link_up") == 0
     assert value("trimast_agent_journal_fsync_seconds_count") == 0
-
-
-def test_a_task_that_waits_behind_another_one_uses_nothing() -> None:
-    agent = agent_with_running_task()
-    alone = milli_in_use(agent.state)
-    prefetch(agent)
-    assert milli_in_use(agent.state) == alone
-    assert [each.holds_resources for each in list_executor_entries(agent.state)] == [True, False]
 
 
 ROUNDS = 60

@@ -35,7 +35,7 @@ from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.steps import StepRunner
 from trimast.model.command import CommandInfo, Uri
-from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
+from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.process_options import Environment, ProcessOptions
 
@@ -161,7 +161,6 @@ class BuildNode:
         python: str = ">=3.9",
         job: str = "job",
         attempt: int = 0,
-        predecessor: TaskKey | None = None,
         **fields: Any,
     ) -> TaskKey:
         """Start an instance. `fields` are those of its `Environment`."""
@@ -186,7 +185,6 @@ class BuildNode:
             task=replace(task_info(key), command=info),
             user=f"client:{user}" if user and os.geteuid() == 0 else "",
             owner=user,
-            predecessor=None if predecessor is None else LaunchId(predecessor, FENCE),
             options=ProcessOptions(environment=Environment(digest, python, **fields)),
         )
         self.tasks.start(order)

@@ -1,6 +1,5 @@
 """A leader with jobs and simulated agents, which run tasks until a test finishes them."""
 
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -42,7 +41,7 @@ class JobCluster(LedCluster):
 
     Attributes:
         running: Tasks that agents run, with their fences.
-        prefetched: Tasks that wait for a predecessor, by the id of the predecessor.
+        recalled: Ranges that were asked to start no further member.
         killed: Tasks that agents were asked to stop, and that still run.
         sequences: Number of the last report about each task.
         unresponsive: Agents that answer no pings, although their connection is open.
@@ -51,7 +50,7 @@ class JobCluster(LedCluster):
     """
 
     running: dict[AgentId, dict[TaskId, int]] = field(default_factory=dict)
-    prefetched: dict[TaskId, RunTask] = field(default_factory=dict)
+    recalled: set[TaskId] = field(default_factory=set)
     killed: set[TaskId] = field(default_factory=set)
     sequences: dict[TaskId, int] = field(default_factory=dict)
     unresponsive: set[AgentId] = field(default_factory=set)
@@ -65,8 +64,8 @@ class JobCluster(LedCluster):
             match effect:
                 case SendOrder(link_id, RunTask() as run):
                     self._run(self._agent_at(link_id), run)
-                case SendOrder(link_id, KillTask(unless_started=True) as kill):
-                    self._give_back(self._agent_at(link_id), kill.task_id)
+                case SendOrder(_, KillTask(unless_started=True) as kill):
+                    self.recalled.add(kill.task_id)
                 case SendOrder(_, KillTask() as kill):
                     self.killed.add(kill.task_id)
                 case SendOrder(_, ReportsTaken(uuids)):
@@ -82,34 +81,15 @@ class JobCluster(LedCluster):
 
     def _run(self, agent_id: AgentId, run: RunTask) -> None:
         task_id, tasks = run.task.task_id, self.running[agent_id]
-        line = {each.task.task_id for each in self.prefetched.values()}
-        if run.predecessor is not None and (run.predecessor in tasks or run.predecessor in line):
-            self.prefetched[run.predecessor] = run
-        elif task_id not in tasks:
+        if task_id not in tasks:
             tasks[task_id] = run.fence
             self.started.append(run)
-
-    def _give_back(self, agent_id: AgentId, task_id: TaskId) -> None:
-        if any(run.task.task_id == task_id for run in self.prefetched.values()):
-            self.report_from(agent_id, self.returned(task_id, agent_id))
-
-    def returned(self, task_id: TaskId, agent_id: AgentId) -> StatusUpdate:
-        """Return the only report about a prefetched task that will not start."""
-        for behind, run in list(self.prefetched.items()):
-            if run.task.task_id == task_id:
-                del self.prefetched[behind]
-        fence = self.registry.tasks[TaskKey(JOBS, task_id)].fence
-        return a_report(
-            TaskState.DROPPED, 1, fence=fence, task_id=task_id, agent_id=agent_id, framework_id=JOBS
-        )
 
     def connect(self, name: str, info: AgentInfo = AGENT_INFO) -> AgentId:
         """Connect or reconnect an agent, with the tasks that it runs."""
         agent_id = AgentId(name)
         tasks = self.running.setdefault(agent_id, {})
-        prefetched = [run for run in self.prefetched.values() if run.task.agent_id == agent_id]
-        known = tasks | {run.task.task_id: run.fence for run in prefetched}
-        held = tuple(HeldTask(JOBS, task_id, fence) for task_id, fence in known.items())
+        held = tuple(HeldTask(JOBS, task_id, fence) for task_id, fence in tasks.items())
         link_id = LinkId(max(self.leader.state.agents.links, default=0) + 100 + len(self.running))
         self._links[link_id] = agent_id
         self.agent_connects(agent_id, link_id=link_id, info=info, holding=held)
@@ -146,8 +126,6 @@ class JobCluster(LedCluster):
             updates = [self.ended(task_id, state, agent_id) for task_id in mine]
             if exit_code is not None:
                 updates = [replace(update, exit_code=exit_code) for update in updates]
-            if state is not TaskState.FINISHED:
-                updates += [each for task in mine for each in self._revoke_line(task, agent_id)]
             if updates:
                 self.report_from(agent_id, *updates)
         self.wait(wait_ms)
@@ -160,13 +138,7 @@ class JobCluster(LedCluster):
             start_error=StartError.MACHINE,
             message=message,
         )
-        self.report_from(agent_id, update, *self._revoke_line(task_id, agent_id))
-
-    def _revoke_line(self, task_id: TaskId, agent_id: AgentId) -> Iterator[StatusUpdate]:
-        """Revoke the tasks that were prefetched behind a failed one, as a real agent does."""
-        while task_id in self.prefetched:
-            task_id = self.prefetched[task_id].task.task_id
-            yield self.returned(task_id, agent_id)
+        self.report_from(agent_id, update)
 
     def report_from(self, agent_id: AgentId, *updates: StatusUpdate) -> None:
         self.feed(agent_link.StatusReports(self._link_of(agent_id), updates))
@@ -175,8 +147,6 @@ class JobCluster(LedCluster):
         """Remove a task from its agent, and return its terminal report."""
         fence = self.running[agent_id].pop(task_id)
         self.killed.discard(task_id)
-        if state is TaskState.FINISHED and task_id in self.prefetched:
-            self._run(agent_id, self.prefetched.pop(task_id))
         self.sequences[task_id] = sequence = self.sequences.get(task_id, 0) + 1
         return a_report(
             state,

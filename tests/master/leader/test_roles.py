@@ -11,7 +11,6 @@ from tests.harness.leader.operator_conversions import ask
 from trimast.master.leader.effects import RescindOffer, RespondToOperator
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
 from trimast.master.leader.roles import validate_role_limits
-from trimast.master.leader.scheduler.prefetch import WAIT_MAX_MS
 from trimast.master.registry.cluster.roles import RoleChange, SetRoles
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
@@ -131,15 +130,6 @@ def test_a_framework_has_offers_filters_and_a_backoff_for_each_of_its_roles() ->
     assert {offer.role for offer in cluster.offers_within(3_000)} == {"b"}
     cluster.feed(OffersRevived(STREAM, ("a",)))
     assert "a" in {offer.role for offer in cluster.offers_within(3_000)}
-
-
-def test_one_role_cannot_starve_another_by_priorities() -> None:
-    cluster = a_cluster()
-    cluster.submit(name="many", role="a", count=1_000, priority=100)
-    cluster.submit(name="one", role="b", priority=-100)
-    cluster.wait(2 * WAIT_MAX_MS)  # The instances that were prefetched before are revoked.
-    cluster.end(cluster.all_running[0])
-    assert cluster.state("one") is JobState.RUNNING
 
 
 @pytest.mark.parametrize(

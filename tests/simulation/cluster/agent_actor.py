@@ -105,7 +105,7 @@ class AgentActor:
         self.is_up = True
         self.processes.agent_connects()
         self._alarm_ms = None
-        known = {(task.key, task.fence) for task in state.tasks.values()}
+        known = {task.process for task in state.tasks.values()}
         strays = set(self.processes.running) - known
         assert not strays, f"{strays} run, and nothing was written down of them (A)"
         for effect in effects:
@@ -201,8 +201,10 @@ class AgentActor:
                 self._write(effect)
             case fx.StartProcess():
                 self.launcher.admit(lambda: self.processes.start(effect))
-            case fx.CancelStart():
-                self.launcher.admit(lambda: self.processes.cancel((effect.key, effect.fence)))
+            case fx.CutRange():
+                self._later_in_this_life(
+                    self.world.random.choice(DISK_MS), partial(self._cut, effect)
+                )
             case fx.FindProcess():
                 self.launcher.admit(lambda: self.processes.find(effect))
             case fx.TerminateProcess() | fx.KillProcess():
@@ -235,6 +237,10 @@ class AgentActor:
                     self._send(message)
             case _:
                 pass  # Notes, and sandboxes that are not here.
+
+    def _cut(self, order: fx.CutRange) -> None:
+        settlement = self.processes.runners[order.key, order.fence].cut()
+        self._feed_later(ev.RangeCut(order.key, order.fence, settlement))
 
     def _probe(self, order: fx.RunProbe) -> None:
         """Pass every check, except for the command `false`."""

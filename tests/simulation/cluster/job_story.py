@@ -26,8 +26,8 @@ SURE, FLAKY, ONCE, SERVICE, GANG, SCHEDULE, QUICK = (
 )
 """The first always succeeds, the second fails often, the third must not start twice. The service
 runs until it is cancelled, and is updated meanwhile. The instances of the gang start together and
-fail sometimes. The cron job runs once a minute. The quick jobs are prefetched to their agents, and
-must not start twice, either."""
+fail sometimes. The cron job runs once a minute. The quick jobs are many, and must not start twice,
+either."""
 DESCRIPTIONS: dict[JobName, dict[str, Any]] = {
     SURE: {"count": 12, "lost_after": "1s", "ports": 2, "role": "eng/a"},
     FLAKY: {"count": 6, "lost_after": "1s", "retries": 2, "role": "eng/b"},

@@ -5,17 +5,13 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from tests.simulation.cluster.runner import Runner
 from tests.simulation.cluster.world import World
 from trimast.agent.core.effects import FindProcess, StartProcess
-from trimast.agent.core.events import (
-    AgentEvent,
-    ProcessExited,
-    ProcessMissing,
-    ProcessStarted,
-    StartFailed,
-)
+from trimast.agent.core.events import AgentEvent, ProcessExited, ProcessMissing, ProcessStarted
 from trimast.model.ids import TaskKey
 from trimast.model.resources import NOTHING, Resources, total_of
+from trimast.model.status_update import RunSummary
 
 Launch = tuple[TaskKey, int]
 TASK_MOST_MS = 3_000
@@ -34,7 +30,8 @@ class Processes:
         last_forever: tasks run until they are killed.
         exit_code_of: the exit code of a task that exits by itself; None for other tasks.
         most_ms_of: how long a task lasts at most.
-        next_of: the order that waits for each launch.
+        runners: the runners of the launches that are ranges.
+        measures_runs: exits have their run time, without which no job gets ranges.
         loses_orders: start orders are lost.
         unanswered: if not None, queries are collected here instead of answered.
     """
@@ -48,12 +45,13 @@ class Processes:
     last_forever: bool = False
     exit_code_of: Callable[[StartProcess], int | None] = lambda order: 0
     most_ms_of: Callable[[StartProcess], int] = lambda order: TASK_MOST_MS
-    next_of: dict[Launch, StartProcess] = field(default_factory=dict)
+    runners: dict[Launch, Runner] = field(default_factory=dict)
+    measures_runs: bool = False
     loses_orders: bool = False
     unanswered: list[FindProcess] | None = None
     _pids: dict[Launch, int] = field(default_factory=dict)
     _watched: set[Launch] = field(default_factory=set)
-    _abandoned: set[Launch] = field(default_factory=set)
+    _started_ms: dict[Launch, int] = field(default_factory=dict)
     _lives: int = 0
 
     @property
@@ -64,19 +62,15 @@ class Processes:
         launch = (order.key, order.fence)
         if self.loses_orders:
             return
-        waiting = {(each.key, each.fence) for each in self.next_of.values()}
-        if order.predecessor is not None and (
-            order.predecessor in self.running or order.predecessor in waiting
-        ):
-            self.next_of[order.predecessor] = order
-            return
-        if order.predecessor in self._abandoned:
-            self._return(order)
-            return
         self.starts[launch] = self.starts.get(launch, 0) + 1
         self.unchecked_starts.append(launch)
         self.running[launch] = order.task.resources
         self._pids[launch] = len(self._pids) + 1
+        self._started_ms[launch] = self.world.now_ms
+        if order.followers:
+            self.runners[launch] = Runner(self, order)
+            self._watch(launch)
+            return
         lasts_ms = self.world.random.randint(30, self.most_ms_of(order))
         exit_code = self.exit_code_of(order)
         if not self.last_forever and exit_code is not None:
@@ -90,7 +84,6 @@ class Processes:
         elif launch in self._pids:
             self._watch(launch)
         else:
-            self._abandoned.add(launch)
             self._tell_soon(ProcessMissing(*launch))
 
     def respond(self) -> None:
@@ -104,36 +97,14 @@ class Processes:
         if self.running.pop(launch, None) is None:
             return
         self.ends[launch] = ProcessExited(*launch, exit_code, signal)
-        follower = self.next_of.pop(launch, None)
-        if follower is not None and exit_code == 0:
-            self.start(replace(follower, predecessor=None))
-        elif follower is not None:
-            self._return(follower)
+        if self.measures_runs:
+            summary = RunSummary(max(1, self.world.now_ms - self._started_ms[launch]))
+            self.ends[launch] = replace(self.ends[launch], summary=summary)
         if launch in self._watched:
             self.tell(self.ends[launch])
 
-    def cancel(self, launch: Launch) -> None:
-        for predecessor, order in list(self.next_of.items()):
-            if (order.key, order.fence) == launch:
-                del self.next_of[predecessor]
-                self._return(order)
-
-    def _return(self, order: StartProcess) -> None:
-        """The launcher does not start it, nor any that waits for it."""
-        launch = (order.key, order.fence)
-        self._abandoned.add(launch)
-        self._tell_soon(StartFailed(*launch, "returned", is_revoked=True))
-        follower = self.next_of.pop(launch, None)
-        if follower is not None:
-            self._return(follower)
-
     def agent_connects(self) -> None:
-        """Drop the orders of an earlier agent process that have not been started.
-
-        Prefetched tasks may have started since it died. As with the real containerizer, the new
-        agent hears of them only once it asks.
-        """
-        self.next_of.clear()
+        """As with the real containerizer, a new agent hears of tasks only once it asks."""
         self._watched.clear()
         self._lives += 1
 
@@ -146,7 +117,6 @@ class Processes:
         """Restart the machine. Its tasks are gone, but the records of exits may be on the disk."""
         self.agent_died()
         self.running.clear()
-        self.next_of.clear()
         self._pids = {
             launch: pid for launch, pid in self._pids.items() if keeps_exits and launch in self.ends
         }

@@ -46,7 +46,7 @@ from trimast.model.agent_link import ReportsTaken, RunTask
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network
-from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey
+from trimast.model.ids import AgentId, ExecutorId, TaskKey
 from trimast.model.resources import NOTHING
 from trimast.model.status_update import IMAGE_DIGEST_LABEL, StatusReason, StatusSource
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
@@ -218,71 +218,6 @@ def test_a_stopping_agent_starts_nothing() -> None:
     assert said(agent, run_order(OTHER)) == [refusal]
 
 
-def test_a_task_can_be_ordered_to_start_behind_another_one() -> None:
-    agent = agent_with_running_task()
-    prefetch(agent)
-    [start] = of_type(on_disk(agent), fx.StartProcess)
-    assert isinstance(start, fx.StartProcess)
-    assert (start.key, start.predecessor) == (OTHER, (KEY, 7))
-
-
-def test_a_revoked_prefetched_task_is_dropped() -> None:
-    agent = agent_with_running_task()
-    prefetch(agent)
-    on_disk(agent)
-    agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
-    assert agent.state.tasks[OTHER].state is TaskState.DROPPED
-
-
-@pytest.mark.parametrize("arrives_first", [True, False])
-def test_a_task_behind_a_revoked_one_is_revoked_too(arrives_first: bool) -> None:
-    agent = agent_with_running_task()
-    prefetch(agent)
-    third = TaskKey(KEY.framework_id, TaskId("third"))
-    [run] = run_order(third, fence=9).tasks
-    launch = ev.RunTasks((replace(run, predecessor=OTHER.task_id),))
-    if arrives_first:
-        said(agent, launch)
-    said(agent, ev.KillTasks((agent_link.KillTask(*OTHER, None, unless_started=True),)))
-    if not arrives_first:
-        said(agent, launch)
-        assert not agent.state.tasks[third].is_live, "its predecessor may be forgotten soon"
-    assert not of_type(on_disk(agent), fx.StartProcess)
-    assert agent.state.tasks[third].state is TaskState.DROPPED
-
-
-def test_a_task_that_is_killed_while_it_waits_says_so() -> None:
-    agent = agent_with_running_task()
-    prefetch(agent)
-    on_disk(agent)
-    said(agent, ev.KillTasks((agent_link.KillTask(*OTHER, None),)))
-    agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
-    last = agent.state.tasks[OTHER].stream.statuses[-1]
-    assert (last.state, last.message) == (TaskState.KILLED, "Killed before it was started")
-
-
-@pytest.mark.parametrize("is_recorded", [True, False])
-def test_a_task_is_revoked_only_if_it_has_not_started(is_recorded: bool) -> None:
-    agent = agent_with_running_task()
-    prefetch(agent)
-    if is_recorded:
-        on_disk(agent)
-    orders = ev.KillTasks(
-        tuple(agent_link.KillTask(*key, None, unless_started=True) for key in (KEY, OTHER))
-    )
-    cancelled = of_type(said(agent, orders), fx.CancelStart, fx.TerminateProcess)
-    assert cancelled == ([fx.CancelStart(OTHER, 8)] if is_recorded else [])
-    if is_recorded:
-        agent.handle(
-            ev.StartFailed(
-                OTHER, 8, "it was killed while its files or its environment were being prepared"
-            ),
-            0,
-        )
-    assert agent.state.tasks[OTHER].state is TaskState.DROPPED
-    assert agent.state.tasks[KEY].state is TaskState.RUNNING
-
-
 OF_GROUP = replace(task_info(), executor=ExecutorInfo(ExecutorId("g"), ExecutorKind.DEFAULT))
 ROLE = ("MESOS_ALLOCATION_ROLE", "web/api")
 IP = ("MESOS_CONTAINER_IP", ADDRESS)
@@ -356,3 +291,10 @@ def test_the_image_of_an_unhealthy_task_waits_for_its_next_report() -> None:
     assert agent.handle(ev.ImageIdentified(KEY, 7, "image"), 0) == []
     agent.handle(ev.ProcessPaused(KEY, 7, paused=True), 0)
     assert last_report(agent).labels == ((IMAGE_DIGEST_LABEL, "image"),)
+
+
+def test_a_prefetched_task_is_returned_at_once() -> None:
+    agent = agent_with_running_task()
+    prefetch(agent)
+    assert not of_type(on_disk(agent), fx.StartProcess)
+    assert last_report(agent, OTHER).state is TaskState.DROPPED

@@ -125,14 +125,13 @@ def test_a_slow_unpack_is_not_blamed_on_the_masters(
 
 
 @pytest.mark.parametrize(
-    ("key", "predecessor", "waited_s", "is_declined"),
-    [(KEY, None, 60, True), (KEY, LaunchId(KEY, 6), 0, True), (OTHER, None, 0, False)],
+    ("key", "waited_s", "is_declined"),
+    [(KEY, 60, True), (OTHER, 0, False)],
 )
 def test_an_instance_returns_to_the_queue_and_the_task_of_a_framework_fails(
     tmp_path: Path,
     clock: SimpleNamespace,
     key: TaskKey,
-    predecessor: LaunchId | None,
     waited_s: int,
     is_declined: bool,
 ) -> None:
@@ -153,7 +152,7 @@ def test_an_instance_returns_to_the_queue_and_the_task_of_a_framework_fails(
                 lambda _run, _prepared, failure: failures.put_nowait(failure),
                 on_postponed,
             )
-            fetches.begin(StartProcess(AGENT, key, 7, task, "", predecessor=predecessor), prepared)
+            fetches.begin(StartProcess(AGENT, key, 7, task, ""), prepared)
             return await failures.get()
 
     failure = asyncio.run(main())

@@ -12,79 +12,18 @@ from trimast.master.leader.scheduler.memory.failing_agents import (
     FAILURES_MAX,
     FailingAgents,
 )
-from trimast.master.leader.scheduler.memory.pace import (
-    INITIAL_PREFETCH_DEPTH,
-    PREFETCH_DEPTH_MAX,
-    Pace,
-)
-from trimast.master.leader.scheduler.memory.proposals import PendingPrefetches
 from trimast.master.leader.scheduler.memory.queue import JobQueue
 from trimast.master.leader.scheduler.memory.scaling_history import ScalingHistory
 from trimast.master.leader.scheduler.queue_updates import update_jobs
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.job_commands.starts import PrefetchInstances, PrefetchQueue
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
 
 
-def test_an_instance_is_prefetched_once() -> None:
-    lines = PendingPrefetches()
-    first = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.0.0"), (2, 3)),))
-    second = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.1.0"), (4,)),))
-    lines.begin(first)
-    lines.begin(second)
-    assert lines.numbers == {JOB: {2, 3, 4}}
-    lines.end(first)
-    assert (lines.numbers, lines.extended) == ({JOB: {4}}, {"job.1.0"})
-    lines.end(second)
-    assert (lines.numbers, lines.extended) == ({}, set())
-
-
 MANY = 1_000
-
-
-@pytest.mark.parametrize(
-    ("running", "left", "length"), [(2, 98, INITIAL_PREFETCH_DEPTH), (2, 6, 0), (99, MANY, 0)]
-)
-def test_before_the_pace_is_known_few_instances_wait(running: int, left: int, length: int) -> None:
-    assert Pace(0).prefetch_depth(running, left) == length
-
-
-def test_the_line_holds_the_work_of_a_fraction_of_a_second() -> None:
-    pace = Pace(0)
-    pace.record_finished(2, running=2, now_ms=100)
-    assert pace.each_ms == 100
-    assert pace.prefetch_depth(2, MANY) == 4
-
-
-def test_the_last_instances_are_shared_out_evenly() -> None:
-    pace = Pace(0)
-    pace.record_finished(2, running=2, now_ms=100)
-    assert pace.prefetch_depth(2, 5) == 2
-
-
-def test_very_short_instances_do_not_fill_the_agent() -> None:
-    pace = Pace(0)
-    pace.record_finished(100, running=2, now_ms=100)
-    assert pace.prefetch_depth(2, MANY) == PREFETCH_DEPTH_MAX
-
-
-def test_nothing_waits_behind_long_instances() -> None:
-    pace = Pace(0)
-    pace.record_finished(1, running=1, now_ms=1_500)
-    assert pace.prefetch_depth(1, MANY) == 0
-
-
-def test_the_pace_follows_the_job() -> None:
-    pace = Pace(0)
-    pace.record_finished(1, running=2, now_ms=1_000)
-    pace.record_finished(1, running=2, now_ms=1_050)
-    assert pace.each_ms == 2_000, "one end is too few for a new estimate"
-    pace.record_finished(1, running=2, now_ms=1_100)
-    assert pace.each_ms == 100
 
 
 AGENT = AgentId("a1")

@@ -50,7 +50,6 @@ def test_an_instance_gets_the_resources_of_the_one_before_it() -> None:
     assert used(told) == 2_000
     outcome = report(told, "job.0.0")
     assert outcome.freed_on == ()
-    assert [task.info.task_id for task in outcome.began] == ["job.2.0"]
     assert (used(told), told.state.jobs.number_running(JOB)) == (2_000, 2)
     report(told, "job.2.0")
     outcome = report(told, "job.3.0")
@@ -76,7 +75,7 @@ def test_one_report_may_contain_a_whole_line() -> None:
     told = story(count=4)
     started(told, (A1, (0,)))
     prefetched(told, "job.0.0", 1, 2, 3)
-    assert report(told, "job.0.0", "job.1.0", "job.2.0", "job.3.0").began == ()
+    report(told, "job.0.0", "job.1.0", "job.2.0", "job.3.0")
     assert used(told) == 0
     assert told.state.jobs.state_of(told.state.jobs.records[JOB]) is JobState.DONE
 

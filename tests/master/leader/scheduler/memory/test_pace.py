@@ -1,26 +1,46 @@
-"""The number of instances to prefetch."""
+"""The measurements that decide about ranges."""
 
-import pytest
-
-from trimast.master.leader.scheduler.memory.pace import (
-    FIRST_RUNNING_MAX,
-    INITIAL_PREFETCH_DEPTH,
-    SHORT_MS,
-    Pace,
-)
+from trimast.master.leader.scheduler.memory.pace import FIRST_MEMBERS, PAUSE_SUCCESSES, Pace
+from trimast.model.ids import AgentId
+from trimast.model.jobs.ranges import MEMBERS_MAX, MemberRun, RangeResult
 
 
-@pytest.mark.parametrize(
-    ("each_ms", "running", "left", "depth"),
-    [
-        (None, FIRST_RUNNING_MAX, 1_000, INITIAL_PREFETCH_DEPTH),
-        (None, FIRST_RUNNING_MAX + 1, 1_000, 0),
-        (None, 1, 2 * INITIAL_PREFETCH_DEPTH, 0),
-        (SHORT_MS, 1, 1_000, 1),
-        (SHORT_MS + 1, 1, 1_000, 0),
-    ],
-)
-def test_instances_are_prefetched_if_they_are_short_or_a_guess_is_cheap(
-    each_ms: int | None, running: int, left: int, depth: int
-) -> None:
-    assert Pace(0, each_ms=each_ms).prefetch_depth(running, left) == depth
+def pace_after(successes: int, run_ms: int, pace: Pace | None = None) -> Pace:
+    pace = pace or Pace()
+    for _ in range(successes):
+        pace.record_success(AgentId("a"), run_ms)
+    return pace
+
+
+def result_of(members: int, run_ms: int, busy_milli: int = 1000) -> RangeResult:
+    runs = tuple(MemberRun((number + 1) * run_ms, run_ms) for number in range(members))
+    return RangeResult(runs, busy_milli=busy_milli)
+
+
+def test_only_several_short_successes_lead_to_ranges() -> None:
+    assert pace_after(4, 10).is_short
+    assert not pace_after(3, 10).is_short
+    assert not pace_after(100, 1_000).is_short
+
+
+def test_ranges_grow_once_they_are_measured_and_shrink_at_the_end() -> None:
+    pace = pace_after(4, 10)
+    assert pace.count_members(10**6, 4) == FIRST_MEMBERS
+    pace.record_range(16, result_of(16, 1))
+    assert [pace.count_members(left, 4) for left in (10**6, 800)] == [MEMBERS_MAX, 200]
+
+
+def test_idle_members_allow_more_ranges_than_there_are_cpus() -> None:
+    pace = pace_after(4, 10)
+    assert pace.count_ranges(4_000) == 5
+    pace.record_range(16, result_of(16, 50, busy_milli=125))
+    assert pace.count_ranges(4_000) == 33
+
+
+def test_ranges_that_end_early_pause_for_longer_each_time() -> None:
+    pace = pace_after(4, 10)
+    for pause in (PAUSE_SUCCESSES, 2 * PAUSE_SUCCESSES):
+        for _ in range(5):
+            pace.record_range(16, result_of(1, 10))
+        assert not pace_after(pause - 1, 10, pace).is_short
+        assert pace_after(1, 10, pace).is_short

@@ -1,0 +1,89 @@
+"""How the agent's core settles a range."""
+
+from msgspec.structs import replace
+
+from tests.harness.agent import one_agent as one
+from tests.harness.agent.one_agent import feed, last_report, of_type, on_disk, said
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.connection import inventory
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.tasks.task import Settlement
+from trimast.model.agent_link import KillTask, ReportsTaken, StatusReports
+from trimast.model.ids import JOBS, TaskId, TaskKey
+from trimast.model.jobs.ranges import Follower, MemberRun, RangeResult
+from trimast.model.task_lifecycle import TaskState
+
+FIRST = TaskKey(JOBS, TaskId("job.0.0"))
+HEIR = TaskKey(JOBS, TaskId("job.1.0"))
+WITH_HEIR = Settlement(RangeResult((MemberRun(1, 5),), heir=1), lead_ms=400)
+
+
+def agent_with_range() -> Agent:
+    agent = one.welcomed_agent()
+    [run] = one.run_order(FIRST).tasks
+    task = replace(run.task, max_completion_ms=5_000)
+    said(agent, ev.RunTasks((replace(run, task=task, followers=(Follower(1), Follower(2))),)))
+    on_disk(agent)
+    feed(agent, one.started(FIRST))
+    return agent
+
+
+def settle(agent: Agent, settlement: Settlement = WITH_HEIR) -> list[fx.AgentEffect]:
+    return feed(agent, ev.RangeCut(FIRST, 7, settlement)) + on_disk(agent)
+
+
+def list_sent(effects: list[fx.AgentEffect]) -> list[TaskId]:
+    messages = (effect for effect in effects if isinstance(effect, StatusReports))
+    return [update.task_id for message in messages for update in message.reports]
+
+
+def test_a_kill_of_the_first_member_does_not_hit_another_one() -> None:
+    agent = agent_with_range()
+    effects = said(agent, ev.KillTasks((KillTask(*FIRST, grace_ms=0),)))
+    assert of_type(effects, fx.CutRange)
+    assert not of_type(effects + settle(agent), fx.TerminateProcess, fx.KillProcess)
+    assert last_report(agent, FIRST).state is TaskState.FINISHED
+
+
+def test_a_failure_belongs_to_the_heir_whose_report_waits_for_that_of_the_range() -> None:
+    agent = agent_with_range()
+    feed(agent, ev.ProcessExited(FIRST, 7, 3, None))
+    settle(agent)
+    assert list_sent(feed(agent, ev.DeadlinePassed(), now_ms=50) + on_disk(agent)) == [
+        FIRST.task_id
+    ]
+    assert (last_report(agent, HEIR).exit_code, len(inventory(agent.state))) == (3, 1)
+    effects = said(agent, ReportsTaken((last_report(agent, FIRST).uuid,)))
+    assert (list_sent(effects), of_type(effects, fx.ReleaseSandbox)) == ([HEIR.task_id], [])
+    effects = said(agent, ReportsTaken((last_report(agent, HEIR).uuid,)))
+    assert fx.ReleaseSandbox(FIRST, 7, has_failed=True) in effects
+
+
+def test_the_time_limit_of_an_heir_counts_from_its_own_start() -> None:
+    agent = agent_with_range()
+    feed(agent, ev.DeadlinePassed(), now_ms=2_000)
+    settle(agent)
+    assert not of_type(feed(agent, ev.DeadlinePassed(), now_ms=5_399), fx.TerminateProcess)
+    effects = feed(agent, ev.DeadlinePassed(), now_ms=5_400)
+    assert fx.TerminateProcess(FIRST, 7, reports_killed=False, spares_workers=True) in effects
+
+
+def test_a_restarted_agent_finds_the_heir_by_the_process_of_the_range() -> None:
+    agent = agent_with_range()
+    feed(agent, ev.DeadlinePassed(), now_ms=2_000)
+    settle(agent)
+    agent = one.restart(agent)
+    feed(agent, one.started(FIRST), ev.ProcessExited(FIRST, 7, 0, None))
+    assert last_report(agent, HEIR).state is TaskState.FINISHED
+
+
+def test_a_spool_is_not_believed_after_a_reboot() -> None:
+    agent = agent_with_range()
+    effects = feed(agent, ev.ProcessVanished(FIRST, 7, ev.VanishReason.MACHINE_RESTARTED))
+    update = last_report(agent, FIRST)
+    assert (of_type(effects, fx.CutRange), update.state, update.range_result) == (
+        [],
+        TaskState.LOST,
+        None,
+    )

@@ -1,0 +1,125 @@
+"""Arrays that run in ranges, on a cluster with TLS and a uid for each user."""
+
+import json
+import os
+import signal
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.harness.conditions import eventually
+from trimast.local.processes import LAUNCHER_NAME, launchers_under, send
+
+pytestmark = [
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can run tasks as others"),
+]
+
+COUNT = 600
+WORK = """
+ls -A . /tmp /dev/shm | grep -q left && exit 9
+touch .left /tmp/left; echo out {}; echo $TRIMAST_TASK_ID $(cat data/7) > left
+echo {} $TRIMAST_ATTEMPT $(cat /proc/$PPID/comm) >> $LEDGER
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[JoinedCluster]:
+    # Below /tmp, tasks would get no /tmp of their own.
+    with (
+        tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as name,
+        closing(JoinedCluster(Path(name), separates_users=True, in_process=True)) as cluster,
+    ):
+        Path(name).chmod(0o755)
+        cluster.agent_settings["resources"] = "cpus:2;mem:4096;disk:4096"
+        cluster.set_up("init", "--cluster", "prod")
+        for _ in range(2):
+            cluster.set_up("join", cluster.token("agent"))
+        cluster.log_in("dev", "developer")
+        data = cluster.make_project_directory() / "data"
+        data.mkdir()
+        for number in range(20):
+            (data / str(number)).write_text(f"input{number}")
+        yield cluster
+
+
+def submit(cluster: JoinedCluster, name: str, script: str = "", **fields: object) -> Path:
+    """Submit an array with the project, and return the ledger of its starts."""
+    ledger = cluster.directory / f"{name}.ledger"
+    ledger.touch()
+    ledger.chmod(0o666)
+    command = WORK.replace("$LEDGER", str(ledger)) + script
+    fields = {"name": name, "count": COUNT, "cpus": 1, "memory": 64, "files": ["data"]} | fields
+    cluster.python(
+        f"from trimast.jobs import submit; submit({command!r}, **{fields!r})", user="dev"
+    )
+    return ledger
+
+
+def finish(cluster: JoinedCluster, name: str, ledger: Path, *, code: int = 0) -> Path:
+    """Wait for a job, check its ledger, and return the directory with its results."""
+    cluster.run("job", "wait", name, user="dev", code=code, timeout_s=300)
+    starts = [tuple(line.split()) for line in ledger.read_text().splitlines()]
+    assert Counter(start[:2] for start in starts).most_common(1)[0][1] == 1
+    assert {int(start[0]) for start in starts} == set(range(COUNT))
+    assert any(start[2:] == ("trimast-runner",) for start in starts)
+    target = cluster.directory / f"{name}.results"
+    cluster.run("job", "fetch", name, str(target), "--partial", user="dev")
+    return target
+
+
+def check_results(target: Path, name: str, numbers: set[int]) -> None:
+    for number in numbers:
+        task_id, data = (target / f"{number}/left").read_text().split()
+        assert (task_id.split(".")[:2], data) == ([name, str(number)], "input7")
+
+
+def test_failures_limits_and_kills_concern_only_their_own_instances(cluster: JoinedCluster) -> None:
+    script = """
+    case {} in
+    *3) echo bad {} >&2; exit 3;;
+    400) exec sleep 600;;
+    450) kill -9 $PPID;;
+    500) sleep 2;;
+    550) head -c 300000 /dev/zero > large;;
+    esac"""
+    ledger = submit(cluster, "mixed", script, retries=0, max_failed=COUNT, time_limit="15s")
+    target = finish(cluster, "mixed", ledger, code=1)
+    failed = {*range(3, COUNT, 10), 400, 450}
+    check_results(target, "mixed", set(range(COUNT)) - failed)
+    assert (target / "550/large").stat().st_size == 300_000
+    rows = json.loads(cluster.run("job", "attempts", "mixed", "--json", user="dev"))
+    ends = {row["number"]: row for row in rows if row["is_deciding"] and row["is_failure"]}
+    assert ends.keys() == failed
+    assert (ends[400]["reason"], ends[450]["signal"]) == ("time_limit", 9)
+    assert (ends[333]["exit_code"], ends[333]["last_error_line"]) == (3, "bad 333")
+    printed = cluster.run("logs", "mixed", "--partial", user="dev")
+    assert all(printed.count(f"out {number}\n") == 1 for number in range(COUNT))
+
+
+def kill_launchers(directory: Path) -> None:
+    for launcher in launchers_under(directory):
+        with suppress(psutil.NoSuchProcess):
+            parent = psutil.Process(launcher.pid).parent()
+            if parent is not None and parent.name() != LAUNCHER_NAME:
+                send(launcher, signal.SIGKILL)
+
+
+def test_no_attempt_starts_twice_while_daemons_are_killed(cluster: JoinedCluster) -> None:
+    ledger = submit(cluster, "crashes", "sleep 0.03")
+    master, first, _second = cluster.machines
+    faults = [
+        lambda: cluster.restart(first, "agent"),
+        lambda: kill_launchers(cluster.directory),
+        lambda: cluster.restart(master),
+    ]
+    for position, fault in enumerate(faults, 1):
+        assert eventually(lambda least=120 * position: ledger.read_text().count("\n") >= least)
+        fault()
+    check_results(finish(cluster, "crashes", ledger), "crashes", set(range(COUNT)))

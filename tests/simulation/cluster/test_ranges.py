@@ -1,0 +1,73 @@
+"""An array of short instances under random faults: each attempt starts once, and none is lost."""
+
+from collections import Counter
+from dataclasses import dataclass
+
+import pytest
+
+from tests.simulation.cluster.job_story import ASK_AGAIN_MS, JobStory
+from tests.simulation.cluster.story import Story
+from trimast.agent.core.effects import StartProcess
+from trimast.master.registry.job_commands.submission import ControlJob, JobAction, SubmitJob
+from trimast.model.ids import JOBS, JobName, TaskKey
+from trimast.model.jobs.info import task_id_of
+from trimast.model.jobs.parser import job_from_fields
+
+JOB = JobName("short")
+COUNT = 1_000
+
+
+@dataclass(slots=True)
+class RangeStory(JobStory):
+    lost_after: str = "1s"
+
+    def begin(self) -> None:
+        Story.begin(self)
+        for agent in self.agents:
+            agent.processes.measures_runs = True
+            agent.processes.exit_code_of = self._choose_exit_code
+            agent.processes.most_ms_of = self._choose_most_ms
+        self._ask()
+
+    def _choose_exit_code(self, order: StartProcess) -> int:
+        return int(order.key.framework_id == JOBS and self.world.random.random() < 0.02)
+
+    def _choose_most_ms(self, _order: StartProcess) -> int:
+        return 3_000 if self.world.random.random() < 0.02 else 60
+
+    def _ask(self) -> None:
+        job = self.masters.registry_log.state.jobs.records.get(JOB)
+        if job is None:
+            fields = {"name": JOB, "command": "x", "count": COUNT, "cpus": 0.5, "memory": 10}
+            fields |= {"retries": "always", "lost_after": self.lost_after}
+            self._request(SubmitJob(job_from_fields(fields)))
+        elif job.held:
+            self._request(ControlJob(JOB, JobAction.RELEASE))
+        elif self.world.random.random() < 0.05:
+            self._request(ControlJob(JOB, JobAction.HOLD))
+        if job is None or job.ended_at_ms is None:
+            self.world.after(ASK_AGAIN_MS, self._ask)
+
+
+@pytest.mark.parametrize("lost_after", ["1s", "never"])
+@pytest.mark.parametrize("seed", range(4))
+def test_every_instance_has_the_result_of_one_of_its_attempts(seed: int, lost_after: str) -> None:
+    story = RangeStory(seed, lost_after=lost_after)
+    story.tell()
+    starts = Counter[TaskKey]()
+    exit_codes: dict[TaskKey, int | None] = {}
+    for processes in (agent.processes for agent in story.agents):
+        starts.update(launch[0] for launch in processes.starts if launch not in processes.runners)
+        exit_codes |= {key: end.exit_code for (key, _), end in processes.ends.items()}
+        for runner in processes.runners.values():
+            starts.update(runner.started)
+            exit_codes |= runner.exit_codes
+    jobs = story.masters.registry_log.state.jobs
+    assert any(agent.processes.runners for agent in story.agents)
+    assert (jobs.records[JOB].done, jobs.claimed, jobs.ranges) == (COUNT, {}, {})
+    assert max(starts.values()) == 1
+    for number in range(COUNT):
+        record = jobs.attempts.latest(JOB, number)
+        assert record is not None
+        key = TaskKey(JOBS, task_id_of(JOB, number, record.attempt))
+        assert (starts[key], exit_codes[key]) == (1, 0)
