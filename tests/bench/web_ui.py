@@ -68,7 +68,6 @@ def write_finished_jobs(path: Path, cluster_id: str, counts: list[int]) -> None:
     for number in range(8):
         cluster.connect(f"A{number}", an_agent(cpus=64, mem_mib=65_536))
     for count in counts:
-        # Such jobs are not prefetched, which would be slow to simulate.
         name = cluster.submit(name=f"of-{count}", count=count, at_most_once=True)
         while cluster.job(name).ended_at_ms is None:
             cluster.wait(20_000)

@@ -9,6 +9,7 @@ from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.grace_periods import kill_tasks
 from trimast.master.leader.jobs.stops import stop_if_cancelled
+from trimast.master.leader.jobs.time_limits import send_time_limits
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.scheduler.failed_starts import (
     judge_failed_start,
@@ -156,6 +157,7 @@ def on_instance_reports_decided(
     if event.outcome.freed_on:
         _on_services_exited(state, names, freed_agents, now_ms)
     effects = kill_tasks(state, event.outcome.tasks)
+    effects += send_time_limits(state, event.outcome.began)  # A change may have missed an heir.
     return effects + _confirm(state.agents, command.updates, reports)
 
 

@@ -182,7 +182,7 @@ def _place_version(
     if is_update:
         waiting = 1
     else:
-        waiting = len(state.jobs.startable(record, INSTANCES_MAX, clock_ms))
+        waiting = len(state.jobs.startable(record, INSTANCES_MAX, clock_ms, may_add_cpus=True))
         if waiting and awaits_digest(record):  # The others follow as soon as the first one runs.
             waiting = min(max(waiting, record.unstarted), INSTANCES_MAX)
     if not waiting:

@@ -219,7 +219,9 @@ class JobScheduler(LeaderContext):
         self.on_every_agent.pop(name, None)
         self.cron.forget(name)
 
-    def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:
+    def startable(
+        self, job: JobRecord, limit: int, clock_ms: ClusterMs, *, may_add_cpus: bool = False
+    ) -> list[int]:
         """Return the numbers of up to `limit` instances that can start now, retries first.
 
         For a gang, return all instances or none. Only instances that start `job.version` count; see
@@ -232,7 +234,7 @@ class JobScheduler(LeaderContext):
         if awaits_digest(job):
             limit = min(limit, 1 - self.number_running(job.info.name))
         limit = min(limit, job.info.policy.max_parallel - self.number_running(job.info.name))
-        if self.is_limited_by_cpus(job.info.name):
+        if self.is_limited_by_cpus(job.info.name) and not may_add_cpus:
             limit = min(limit, self.count_ranges_left(job.info.name, clock_ms))
         return self.next_numbers(job, limit, clock_ms)
 

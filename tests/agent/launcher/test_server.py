@@ -325,7 +325,14 @@ def exited(name: str) -> TaskReport:
     return report_of(Launch(launch_id(name), LaunchPhase.ENDED))
 
 
-def test_tasks_outside_of_lines_are_reported_at_once() -> None:
+def after_a_start() -> Outbox:
+    outbox = Outbox()
+    outbox.record_start(launch_id("b"))
+    outbox.add(running("b"), 0)
+    return outbox
+
+
+def test_tasks_of_frameworks_are_reported_at_once() -> None:
     outbox = Outbox()
     for report in (running("a"), exited("a")):
         outbox.add(report, 0)
@@ -334,12 +341,12 @@ def test_tasks_outside_of_lines_are_reported_at_once() -> None:
 
 
 def test_the_start_of_a_longer_task_is_reported_after_the_delay() -> None:
-    outbox = after_the_first_of_a_line()
+    outbox = after_a_start()
     assert outbox.next_s() == DELAY_S
     assert (outbox.take(DELAY_S), outbox.next_s()) == ([running("b")], None)
 
 
-def test_the_last_of_a_line_does_not_wait() -> None:
-    outbox = after_the_first_of_a_line()
+def test_an_exit_replaces_the_report_of_the_start() -> None:
+    outbox = after_a_start()
     outbox.add(exited("b"), SOON_S)
     assert (outbox.take(SOON_S), outbox.next_s()) == ([exited("b")], None)

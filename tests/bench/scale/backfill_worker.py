@@ -20,7 +20,7 @@ CAPACITY_CPU_MS: Final = AGENTS * CPUS_PER_AGENT * DAY_MS
 SLOW_STARTS: Final = 0.02
 """The fraction of instances that wait for their inputs, for up to five minutes."""
 TIMERS: Final = (
-    *("MAKE_OFFERS", "REQUEUE_JOBS", "RETRY_INSTANCES", "REVOKE_PREFETCHES"),
+    *("MAKE_OFFERS", "REQUEUE_JOBS", "RETRY_INSTANCES"),
     *("MAINTAIN_RESERVATIONS", "PREEMPT_INSTANCES"),
 )
 """The periodic tasks that schedule batch jobs. The others would only make the run slower."""

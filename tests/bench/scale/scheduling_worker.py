@@ -61,7 +61,7 @@ def main(agents: int, unschedulable: int) -> None:
     cluster.connect("late", job_cluster.an_agent(cpus=4, mem_mib=4096))  # All are reassessed.
     cluster.wait(3_000)
     before = len(iterations_s)
-    cluster.submit(count=1_000_000, image=IMAGE)  # Images are not prefetched.
+    cluster.submit(count=1_000_000, image=IMAGE)
     cluster.wait(2_000)
     for _ in range(ROUNDS):
         for number, (agent_id, tasks) in enumerate(cluster.running.items()):

@@ -284,7 +284,7 @@ class RandomRun:
         cluster = self.cluster
         for task_id in sorted(cluster.running[agent_id])[-1:]:
             task = cluster.registry.tasks.get(TaskKey(JOBS, task_id))
-            if task is not None and task.latest is None and task_id not in cluster.prefetched:
+            if task is not None and task.latest is None:
                 cluster.count_start(task_id, -1)
                 update = cluster.ended(task_id, TaskState.DROPPED, agent_id)
                 cluster.report_from(agent_id, replace(update, reason=StatusReason.AGENT_RESTARTED))
@@ -351,9 +351,6 @@ class RandomServiceRun(RandomRun):
         if self._is_connected(agent_id):
             cluster.disconnect(agent_id)
         cluster.running[agent_id].clear()
-        for predecessor, run in list(cluster.prefetched.items()):
-            if run.task.agent_id == agent_id:
-                del cluster.prefetched[predecessor]
         self._agents[agent_id] = replace(self._agents[agent_id], boot_id=f"boot-{cluster.now_ms}")
 
     def _end_some(self) -> None:

@@ -132,10 +132,18 @@ def test_a_framework_has_offers_filters_and_a_backoff_for_each_of_its_roles() ->
     assert "a" in {offer.role for offer in cluster.offers_within(3_000)}
 
 
+def test_one_role_cannot_starve_another_by_priorities() -> None:
+    cluster = a_cluster()
+    cluster.submit(name="many", role="a", count=1_000, priority=100)
+    cluster.submit(name="one", role="b", priority=-100)
+    cluster.end(cluster.all_running[0])
+    assert cluster.state("one") is JobState.RUNNING
+
+
 @pytest.mark.parametrize(
     ("fields", "refuse_ms"),
     [({"image": "busybox"}, 0), ({}, 5_000), ({}, 0)],
-    ids=["not prefetched", "prefetched", "prefetched, with the rest always on offer"],
+    ids=["images", "commands", "commands, with the rest always on offer"],
 )
 def test_frameworks_get_their_share_beside_a_long_queue_of_jobs(
     fields: dict[str, str], refuse_ms: int

@@ -138,6 +138,7 @@ from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
+from trimast.model.jobs.ranges import Follower
 from trimast.model.jobs.results import Holder
 from trimast.model.jobs.rules import Bounds, JobRules
 from trimast.model.jobs.uses import ServiceUse
@@ -168,6 +169,7 @@ ORDERS: Final[list[Order]] = [
         role="web",
         owner="ann",
     ),
+    RunTask(JOBS, a_task(), 5, "", followers=(Follower(1, "x", ("a",), (("N", "1"),)),)),
     RunTask(JOBS, a_task(), 5, "", secrets=(TaskSecret("PASSWORD", "PW", "pw", b"value", "why"),)),
     KillTask(FRAMEWORK, TASK, None),
     KillTask(FRAMEWORK, TASK, 0),

@@ -237,12 +237,3 @@ def test_tasks_are_filtered_by_name_state_owner_and_label() -> None:
     assert ids(label=("team",)) == ids(label=("team=a",)) == ids(name="eb") == ["web.0.0"]
     assert ids(state=TaskState.FAILED) == ["etl.0.0"]
     assert ids(label=("team=b",)) == ids(owner="somebody") == []
-
-
-def test_prefetched_instances_are_not_counted_as_tasks_of_their_agent() -> None:
-    cluster = JobCluster()
-    cluster.connect("a1")
-    cluster.submit(count=20, cpus=2)
-    cluster.end("job.0.0")
-    assert cluster.prefetched
-    assert [row.tasks for row in agent_rows(cluster.registry)] == [1]

@@ -118,7 +118,7 @@ class RandomJobs(Story):
         return None if job is not None and job.info.policy.is_service else 0
 
     def _most_ms_of(self, order: StartProcess) -> int:
-        """Return a duration that lets every third job be prefetched."""
+        """Return a duration that is short for every third job."""
         if order.key.framework_id != JOBS:
             return 3_000
         kind = crc32(InstanceId.parse(order.key.task_id).job.encode()) % 3
@@ -231,7 +231,7 @@ def test_the_invariants_of_rollouts_hold(seed: int) -> None:
 @pytest.mark.long
 def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
     expected = {
-        *("SetRoles", "LaunchTask", "DrainAgent", "PrefetchInstances"),
+        *("SetRoles", "LaunchTask", "DrainAgent"),
         *("failover", "cut", "crash", "reboot", "MarkAgentUnreachable"),
         *("UPDATED", "DRAINED", "MOVED", "LOST", *(action.name for action in ACTIONS)),
     }

@@ -1,4 +1,4 @@
-"""Rules that must hold where features meet: limits, quotas, updates, prefetching and preemption."""
+"""Rules that must hold where features meet: limits, quotas, updates and preemption."""
 
 import dataclasses
 from collections import Counter
@@ -237,11 +237,10 @@ def test_every_move_changes_the_agent() -> None:
         assert per_agent(cluster, "job") == before[::-1]
 
 
-def test_a_lowered_max_parallel_also_stops_prefetching() -> None:
+def test_a_lowered_max_parallel_applies_to_the_next_instances() -> None:
     cluster = two_agents()
     cluster.submit(count=5_000)
     cluster.end(*cluster.all_running)
-    assert cluster.prefetched
     cluster.submit(count=5_000, max_parallel=1)
     for _ in range(3):
         cluster.end(*cluster.all_running)

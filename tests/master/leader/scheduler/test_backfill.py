@@ -116,14 +116,13 @@ def test_backfill_leaves_the_reserved_quota_alone() -> None:
     assert cluster.all_running == ["job.0.0", "long.0.0", "other.0.0", "other.1.0"]
 
 
-def test_frameworks_and_prefetches_get_no_reserved_room() -> None:
+def test_frameworks_get_no_reserved_room() -> None:
     cluster = with_an_hour_to_fill()
     cluster.framework_subscribes()
     assert not cluster.next_offer().resources.scalar_milli("cpus")
     cluster.submit(count=1_000, memory=10, time_limit="1s")
     cluster.end("job.0.0", "job.1.0", "job.2.0")
     assert len(cluster.all_running) == 4
-    assert not cluster.prefetched
 
 
 def test_the_room_of_a_surge_is_not_lent() -> None:

@@ -201,7 +201,6 @@ def test_short_instances_leave_a_gpu_machine_when_another_has_room() -> None:
     cluster.submit(count=5_000, role="team")
     for _ in range(50):
         cluster.end(*cluster.all_running, wait_ms=10)
-    assert cluster.prefetched
     cluster.connect("plain")
     for _ in range(100):
         cluster.end(*cluster.all_running, wait_ms=10)

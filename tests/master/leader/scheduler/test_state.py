@@ -1,4 +1,4 @@
-"""The scheduler prefetches instances, tracks failing agents and forgets finished jobs."""
+"""The scheduler tracks failing agents and forgets finished jobs."""
 
 from typing import Any
 

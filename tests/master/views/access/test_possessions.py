@@ -39,6 +39,7 @@ DETAILS_OF_LISTED = """
     tasks used held volume_mib operations tasks_of_executor extra_bytes next_of states_of
     gpu_loads
     instances waiting prefetched postponed failing surging running finished dependents readers
+    ranges claimed
     numbered awaited variables
     past_of sizes bytes_of open_of finished_of route_claims attempts survivors_on survivors_of
     outbox manifests checkpoints blocks census identities login_expiries logins handovers

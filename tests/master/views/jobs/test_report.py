@@ -60,7 +60,7 @@ def test_failures_are_grouped_by_status_and_line_whatever_its_numbers() -> None:
 def test_the_estimate_is_within_a_fifth_once_a_fifth_is_done(
     count: int, cpus: int, run_ms: int
 ) -> None:
-    cluster = start(cpus, count=count, at_most_once=True)  # Nothing is prefetched.
+    cluster = start(cpus, count=count, at_most_once=True)
     estimates: list[tuple[int, int | None]] = []
     while cluster.all_running:
         for _ in range(2):

@@ -102,8 +102,6 @@ def test_an_agent_that_loses_the_program_does_not_consume_the_array_beside_a_ful
     run_array(cluster, good=range(200), steps=1)
     (agent_id,) = cluster.registry.jobs.running_on(JOB)
     for _ in range(50):
-        for run in list(cluster.prefetched.values()):
-            cluster.report_from(agent_id, cluster.returned(run.task.task_id, agent_id))
         for task_id in list(cluster.running[agent_id]):
             failure = cluster.ended(task_id, TaskState.FAILED, agent_id)
             cluster.report_from(agent_id, replace(failure, exit_code=127))
