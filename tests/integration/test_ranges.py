@@ -90,7 +90,7 @@ def test_failures_limits_and_kills_concern_only_their_own_instances(cluster: Joi
     550) head -c 300000 /dev/zero > large;;
     esac"""
     ledger = submit(cluster, "mixed", script, retries=0, max_failed=COUNT, time_limit="15s")
-    target = finish(cluster, "mixed", ledger, code=1)
+    target = finish(cluster, "mixed", ledger, code=3)
     failed = {*range(3, COUNT, 10), 400, 450}
     check_results(target, "mixed", set(range(COUNT)) - failed)
     assert (target / "550/large").stat().st_size == 300_000
@@ -101,6 +101,33 @@ def test_failures_limits_and_kills_concern_only_their_own_instances(cluster: Joi
     assert (ends[333]["exit_code"], ends[333]["last_error_line"]) == (3, "bad 333")
     printed = cluster.run("logs", "mixed", "--partial", user="dev")
     assert all(printed.count(f"out {number}\n") == 1 for number in range(COUNT))
+
+
+def test_members_get_inputs_and_secrets_and_a_long_one_is_followed_and_killed(
+    cluster: JoinedCluster,
+) -> None:
+    cluster.begin("secret", "set", "PW", user="dev").communicate("hush")
+    cluster.run("submit", "--name", "prep", "--", "sh", "-c", "echo made > file", user="dev")
+    script = """
+    test "$PW $(cat inputs/prep/0/file)" = "hush made" || exit 8
+    if [ {} = 300 ]; then trap 'echo saved; exit 1' TERM; sleep 600 & wait; fi"""
+    ledger = submit(cluster, "long", script, secrets=["PW"], input_from=["prep"], retries=0)
+    follower = cluster.begin("logs", "long", "--follow", user="dev")
+    assert follower.stdout is not None
+    lines = []
+    while not lines or not lines[-1].endswith("out 300\n"):
+        lines.append(follower.stdout.readline())
+        assert lines[-1]
+    assert eventually(lambda: ledger.read_text().count("\n") == COUNT)
+    cluster.run("job", "cancel", "long.300", user="dev")
+    lines += follower.stdout
+    follower.communicate()
+    printed = [line.split()[-1] for line in lines]
+    assert sorted(printed) == sorted([*map(str, range(COUNT)), "saved"])
+    target = cluster.directory / "long.results"
+    cluster.run("job", "fetch", "long", str(target), "--partial", user="dev")
+    check_results(target, "long", set(range(COUNT)) - {300})
+    assert "trimast-runner" in ledger.read_text()
 
 
 def kill_launchers(directory: Path) -> None:
