@@ -13,6 +13,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.job_commands.reports import StopInstances
 from trimast.master.registry.job_commands.starts import StartInstances
+from trimast.master.registry.jobs.bit_sets import bits_of
 from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.version_targets import next_version, split_by_version
 from trimast.master.registry.records import AgentState, JobVolume, TaskRecord
@@ -102,7 +103,7 @@ def given_up_agents(registry: RegistryState, missing: Collection[AgentId] = ()) 
 
 
 def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: int = 0) -> None:
-    """Check tasks that a command has just started or prefetched.
+    """Check tasks that a command has just started.
 
     Args:
         since: Older tasks do not count against quotas, because an agent has returned with them.
@@ -160,6 +161,18 @@ def promised_loads(state: LeaderState, agent_id: AgentId) -> Counter[int]:
     """Return the loads that go with the free resources of the ledger."""
     tasks = (task for task in state.registry.tasks_of_agent(agent_id) if task.holds_resources)
     return sum_loads(tasks) + state.jobs.starts.gpu_loads.get(agent_id, Counter())
+
+
+def check_claims(registry: RegistryState) -> None:
+    """Check that only unstarted instances are followers, each of one range whose task is wanted."""
+    for name, keys in registry.jobs.ranges.items():
+        tasks = [registry.tasks[key] for key in keys]
+        numbers = [n for task in tasks if task.open_range for n in task.open_range.followers]
+        claimed = bits_of(numbers)
+        require(len(numbers) == claimed.bit_count(), "claims", f"{name} has a follower twice")
+        require(claimed == registry.jobs.claimed[name], "claims", f"{name} has a wrong index")
+        require(not claimed & ~registry.jobs.records[name].again, "claims", f"{name} has run one")
+        require(all(map(registry.is_awaited, tasks)), "claims", f"{name} has given a range up")
 
 
 def check_results(registry: RegistryState, starts: Counter[tuple[str, int]]) -> None:

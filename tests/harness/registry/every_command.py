@@ -174,6 +174,7 @@ from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationI
 from trimast.model.jobs.checkpoints import CheckpointId, TakenCheckpoint
 from trimast.model.jobs.info import JOBS, TimeLimitChange
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.ranges import MemberRun, RangeResult
 from trimast.model.jobs.rules import Bounds
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.passwords import Passwords
@@ -285,6 +286,10 @@ EVERY_COMMAND: Final[list[Command]] = [
     SetRoles((), rules=(RuleChange("eng", "job_max", Bounds(_ONE_CPU, 60_000)),)),
     UpdateInstanceStatuses((_ENDED, replace(_ENDED, exit_code=None, signal=9))),
     UpdateInstanceStatuses((a_report(TaskState.RUNNING, 1, fence=1, framework_id=JOBS),)),
+    StartInstances(JOB, (AgentAssignment(AgentId("a1"), (0,), followers=((1, 2),)),)),
+    UpdateInstanceStatuses(
+        (replace(_ENDED, range_result=RangeResult((MemberRun(1, 2, 3, 4, True),), 1, 5)),)
+    ),
     StopInstances(JOB, (1, 2), StopReason.LOST),
     ControlJob(JOB, JobAction.CANCEL, "why"),
     ControlJob(JOB, JobAction.RETRY, lost=((1, 2),)),

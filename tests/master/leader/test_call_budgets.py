@@ -62,7 +62,7 @@ def run_to_completion(cluster: EncodingCluster, workload: Workload, prefix: str)
 
 
 @pytest.mark.parametrize(
-    ("workload", "calls_max"), [(submit_separate_jobs, 2_500), (submit_array, 655)]
+    ("workload", "calls_max"), [(submit_separate_jobs, 2_500), (submit_array, 1_040)]
 )
 def test_a_task_stays_within_its_budget_of_calls(workload: Workload, calls_max: int) -> None:
     """Each budget is a few percent above the count, which includes the search for holders."""

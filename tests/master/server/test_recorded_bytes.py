@@ -326,7 +326,9 @@ def a_full_registry() -> RegistryState:
         RequestKill(FRAMEWORK, TASK, 7),
         LaunchGroup(FRAMEWORK, (replace(grouped, executor=shared),)),
         *map(SubmitJob, jobs),
-        StartInstances(batch, on_a2(0, 1, 2)),
+        StartInstances(
+            batch, (AgentAssignment(AgentId("a2"), (0, 1, 2), followers=((), (), (3,))),)
+        ),
         end_of("batch.0.0", TaskState.FINISHED, 18),
         end_of("batch.1.0", TaskState.FAILED, 18),
         StopInstances(batch, (2,), StopReason.LOST),

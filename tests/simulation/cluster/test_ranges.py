@@ -5,8 +5,10 @@ from dataclasses import dataclass
 
 import pytest
 
+from tests.harness.leader.invariants import check_claims
 from tests.simulation.cluster.job_story import ASK_AGAIN_MS, JobStory
-from tests.simulation.cluster.story import Story
+from tests.simulation.cluster.story import TROUBLE_MS, Story
+from tests.simulation.seeds import with_long
 from trimast.agent.core.effects import StartProcess
 from trimast.master.registry.job_commands.submission import ControlJob, JobAction, SubmitJob
 from trimast.model.ids import JOBS, JobName, TaskKey
@@ -28,6 +30,15 @@ class RangeStory(JobStory):
             agent.processes.exit_code_of = self._choose_exit_code
             agent.processes.most_ms_of = self._choose_most_ms
         self._ask()
+        self.world.after(self.world.random.randint(2_000, TROUBLE_MS // 3), self._cut_power)
+
+    def _cut_power(self) -> None:
+        agent = self.world.random.choice(self.agents)
+        if agent.is_up:
+            self.crash(agent)
+            agent.processes.reboot(keeps_exits=self.world.random.random() < 0.5)
+            agent.boot_id = "next boot"
+            self.world.after(self.world.random.randint(20, 5_000), agent.begin)
 
     def _choose_exit_code(self, order: StartProcess) -> int:
         return int(order.key.framework_id == JOBS and self.world.random.random() < 0.02)
@@ -36,6 +47,7 @@ class RangeStory(JobStory):
         return 3_000 if self.world.random.random() < 0.02 else 60
 
     def _ask(self) -> None:
+        check_claims(self.masters.registry_log.state)
         job = self.masters.registry_log.state.jobs.records.get(JOB)
         if job is None:
             fields = {"name": JOB, "command": "x", "count": COUNT, "cpus": 0.5, "memory": 10}
@@ -50,7 +62,7 @@ class RangeStory(JobStory):
 
 
 @pytest.mark.parametrize("lost_after", ["1s", "never"])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", with_long(range(24), short=2))
 def test_every_instance_has_the_result_of_one_of_its_attempts(seed: int, lost_after: str) -> None:
     story = RangeStory(seed, lost_after=lost_after)
     story.tell()
