@@ -7,6 +7,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -114,7 +115,7 @@ def test_members_get_inputs_and_secrets_and_a_long_one_is_followed_and_killed(
     ledger = submit(cluster, "long", script, secrets=["PW"], input_from=["prep"], retries=0)
     follower = cluster.begin("logs", "long", "--follow", user="dev")
     assert follower.stdout is not None
-    lines = []
+    lines: list[str] = []
     while not lines or not lines[-1].endswith("out 300\n"):
         lines.append(follower.stdout.readline())
         assert lines[-1]
@@ -128,6 +129,10 @@ def test_members_get_inputs_and_secrets_and_a_long_one_is_followed_and_killed(
     cluster.run("job", "fetch", "long", str(target), "--partial", user="dev")
     check_results(target, "long", set(range(COUNT)) - {300})
     assert "trimast-runner" in ledger.read_text()
+
+
+def has_lines(ledger: Path, count: int) -> bool:
+    return ledger.read_text().count("\n") >= count
 
 
 def kill_launchers(directory: Path) -> None:
@@ -147,6 +152,6 @@ def test_no_attempt_starts_twice_while_daemons_are_killed(cluster: JoinedCluster
         lambda: cluster.restart(master),
     ]
     for position, fault in enumerate(faults, 1):
-        assert eventually(lambda least=120 * position: ledger.read_text().count("\n") >= least)
+        assert eventually(partial(has_lines, ledger, 120 * position))
         fault()
     check_results(finish(cluster, "crashes", ledger), "crashes", set(range(COUNT)))

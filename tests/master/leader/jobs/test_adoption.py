@@ -82,7 +82,7 @@ def test_an_attempt_whose_replacement_never_started_is_not_listed_as_lost():
     while not cluster.running[A2]:
         cluster.wait(1_000)
     cluster.order("job", JobAction.HOLD)
-    cluster.report_from(A2, cluster.returned("job.0.1", A2))
+    cluster.report_from(A2, cluster.ended("job.0.1", TaskState.DROPPED, A2))
     reconnect(cluster)
     assert not cluster.killed
     assert 0 not in list_attempts(cluster)
