@@ -7,7 +7,8 @@ and nothing of this package. It appends a record to the *spool* before and after
 
 The agent *cuts* a range by appending a byte of its own. Appends are atomic, so both sides agree
 on which records precede the cut, and only those count. The runner takes no step whose record comes
-after it. So the agent knows which member has the sandbox, without any help from the runner.
+after it, except that it always starts the first member. So the agent knows which member has the
+sandbox, without any help from the runner.
 
 A member that does anything unusual gets no SUCCEEDED record. The runner then leaves its files, and
 exits with its status, as if that member had been the only one.
@@ -20,7 +21,10 @@ import signal
 import stat
 import struct
 import time
-lazy from typing import Final, NoReturn
+
+TYPE_CHECKING = False  # The import of `typing` takes as long as several members.
+if TYPE_CHECKING:
+    from typing import Final, NoReturn
 
 RECORD: Final = struct.Struct("<BIQQQQQ")
 """The kind, the length of the files that follow, and then in microseconds: CLOCK_BOOTTIME, the CPU
@@ -378,7 +382,10 @@ def run_range(
     for name, arguments, changed in members:
         variables = shared | changed
         program = find_program(name, variables)
-        if program is None or signal.sigpending() or not spool.append(STARTED, read_clock_us()):
+        is_first = not spool.size_bytes
+        if program is None or signal.sigpending():
+            _exit_like(libc, _CANNOT_EXECUTE if is_first else 0)
+        if not spool.append(STARTED, read_clock_us()) and not is_first:
             break
         code = children.run(program, arguments, variables)
         ended_us = read_clock_us()

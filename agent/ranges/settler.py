@@ -80,7 +80,8 @@ def settle(store: PackStore, sandbox: Path, order: CutRange) -> Settlement:
             log.warning("range_not_settled", task_id=order.key.task_id, error=str(error))
         return Settlement()
     if not records:
-        return Settlement(RangeResult())
+        # A runner that is slow to start still runs the first member, or exits with an error.
+        return Settlement(RangeResult(heir=None if order.has_exited else first.number))
     last = records[-1]
     lead_ms = timer.measure_ms(last.at_us)
     elapsed_ms = lead_ms if order.has_exited else timer.measure_ms(timer.now_us)

@@ -1,10 +1,9 @@
 """Makes the runner the program of a task, and tells it what to run."""
 
-import marshal
 import os
 import sys
 from collections.abc import Iterator
-from importlib.machinery import SourceFileLoader
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -21,12 +20,8 @@ from trimast.process.durable_files import write_all
 from trimast.process.user_paths import access_as
 
 _PYTHON: Final = os.path.realpath(sys.executable)
-_CODE: Final = SourceFileLoader(runner.__name__, runner.__file__).get_code(runner.__name__)
-"""The plan has the runner's code, since the user may be unable to read this package."""
-_BOOTSTRAP: Final = (
-    "import marshal, sys; code, plan = marshal.loads(open(sys.argv[1], 'rb').read()); "
-    "exec(code); run_range(**plan)"
-)
+_SOURCE: Final = Path(runner.__file__).read_text(encoding="utf-8")
+"""The plan is a script with this source, since the user may be unable to read the package."""
 _ID_VARIABLES: Final = ("MESOS_EXECUTOR_ID", "MESOS_TASK_ID", "TRIMAST_TASK_ID")
 _TMP: Final = ("/tmp/", "/var/tmp/")
 _PROCESSES: Final = 1
@@ -67,12 +62,12 @@ def plan_range(
     }
     plan_path = f"{start.directory}{Sidecar.PLAN}"
     owner = None if start.user is None else start.user[:2]
-    _create_file(plan_path, marshal.dumps((_CODE, plan)), owner)
+    _create_file(plan_path, f"{_SOURCE}\nrun_range(**{plan!r})\n".encode(), owner)
     _create_file(spool_path, b"", owner)
     return replace(
         start,
         program=_PYTHON,
-        arguments=(_PYTHON, "-I", "-S", "-B", "-c", _BOOTSTRAP, plan_path),
+        arguments=(_PYTHON, "-I", "-S", "-B", plan_path),
         # The runner has pipes of its own. The relay only keeps the task's network open.
         streams=None if start.loopback is None else Streams(),
     )

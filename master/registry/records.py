@@ -344,16 +344,14 @@ class TaskRecord(Value):
         role: The role whose share the task counts against.
         may_lack_reports: Whether the cluster was restored from a backup that may lack updates.
             The next update may then have any higher sequence number.
-        behind: For a prefetched task, the predecessor whose resources it takes over when that task
-            finishes. None once it has them. See `PrefetchInstances`.
+        behind: The task whose resources it has yet to take over; see `PrefetchInstances`.
         job_instance: The job instance that the task runs, or None for a framework's task.
         running_since_ms: When the task of a service, or of a job with a time limit, was first
             reported as running, on the cluster clock, or 0.
         launched_at_ms, launch_skew_ms: The wall time of the launch, and its skew; see `clock.py`.
         completed_ms: The cluster time at which it became a tombstone, or 0 if that is unknown.
         gpu_slot: The slot of its share of a GPU, or 0; see `gpu_shares.py`.
-        has_shared_mounts: See `AgentAssignment`.
-        open_range: Set while the task is a range.
+        has_shared_mounts, open_range: See `AgentAssignment`, and `job_commands/ranges.py`.
     """
 
     framework_id: FrameworkId

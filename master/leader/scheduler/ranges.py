@@ -61,8 +61,7 @@ def choose_followers(
     firsts = {number for numbers in placed.values() for number in numbers}
     allowed = state.count_ranges_left(name, state.clock_ms(now_ms))
     parallel = state.number_running(name) + len(firsts)
-    if pace.busy is not None:
-        parallel = min(parallel, pace.count_ranges(state.cpus_milli))
+    parallel = min(parallel, pace.count_ranges(state.cpus_milli))
     members = pace.count_members(state.count_unclaimed(job), parallel)
     members = min(members, max(MEMBERS_MIN, CLAIMED_MAX // len(firsts)))
     unclaimed = (number for number in state.list_unclaimed(job) if number not in firsts)

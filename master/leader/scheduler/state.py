@@ -175,7 +175,7 @@ class JobScheduler(LeaderContext):
     def is_limited_by_cpus(self, name: JobName) -> bool:
         """Return whether the measured use of CPUs limits the tasks of a job, besides its room."""
         pace = self.paces.get(name)
-        return pace is not None and pace.busy is not None
+        return pace is not None and pace.is_short
 
     def is_down_in_update(self, name: JobName) -> bool:
         """Return whether an instance of a service waits during its rolling update or restart."""

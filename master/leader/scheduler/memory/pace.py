@@ -7,8 +7,8 @@ from msgspec import Struct, field
 from trimast.model.ids import AgentId
 from trimast.model.jobs.ranges import MEMBERS_MAX, RANGE_MS, RangeResult
 
-SHORT_MS: Final = 200
-"""Ranges are tried once an instance has succeeded within this time."""
+SHORT_MS: Final = 500
+"""Ranges are tried after a success within this time, most of which may be a wait for a CPU."""
 SUCCESSES_MIN: Final = 4
 MEMBERS_MIN: Final = 4
 """A range costs about as much as so many tasks."""
@@ -40,7 +40,7 @@ class Pace(Struct):
     fastest_ms: int | None = None
     each_ms: float | None = None
     busy: float | None = None
-    yielded: float = 2 * MEMBERS_MIN
+    yielded: float = _GOOD_YIELD
 
     @property
     def is_short(self) -> bool:
@@ -67,7 +67,7 @@ class Pace(Struct):
             self.awaited = PAUSE_SUCCESSES << self.pauses
             self.pauses += 1
             self.fastest_ms = self.each_ms = self.busy = None
-            self.yielded = 2 * MEMBERS_MIN
+            self.yielded = _GOOD_YIELD
 
     def count_ranges(self, cpus_milli: int) -> int:
         """Return how many ranges keep these CPUs busy. Further ones would only start runners."""
@@ -82,7 +82,9 @@ class Pace(Struct):
         """
         share = -(-left // parallel)
         if self.each_ms is None:
-            return min(share, FIRST_MEMBERS)
+            # Few ranges run until one has been measured, so the first ones must be brief.
+            brief = SMALLEST_MS // (self.fastest_ms or 1)
+            return min(share, FIRST_MEMBERS, max(MEMBERS_MIN, brief))
         share = max(share, int(SMALLEST_MS / self.each_ms))
         return min(share, max(MEMBERS_MIN, int(RANGE_MS / self.each_ms)), MEMBERS_MAX)
 

@@ -1,4 +1,4 @@
-"""How the agent's core settles a range."""
+"""The settlement of a range in the agent's core."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""Which tasks get followers, and what the leader does with their reports."""
+"""The choice of followers, and the handling of their reports."""
 
 import pytest
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from trimast.model.task_lifecycle import TaskState
 AGENT = AgentId("a1")
 
 
-def after_first_wave(run_ms: int = 10, **fields: object) -> tuple[JobCluster, list[RunTask]]:
+def after_first_wave(run_ms: int = 5, **fields: object) -> tuple[JobCluster, list[RunTask]]:
     """Let four instances succeed, and return the orders that follow."""
     cluster = JobCluster()
     cluster.connect(AGENT, an_agent(cpus=4))

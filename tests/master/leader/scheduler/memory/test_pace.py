@@ -24,7 +24,7 @@ def test_only_several_short_successes_lead_to_ranges() -> None:
 
 
 def test_ranges_grow_once_they_are_measured_and_shrink_at_the_end() -> None:
-    pace = pace_after(4, 10)
+    pace = pace_after(4, 5)
     assert pace.count_members(10**6, 4) == FIRST_MEMBERS
     pace.record_range(16, result_of(16, 1))
     assert [pace.count_members(left, 4) for left in (10**6, 800)] == [MEMBERS_MAX, 200]
@@ -40,7 +40,7 @@ def test_idle_members_allow_more_ranges_than_there_are_cpus() -> None:
 def test_ranges_that_end_early_pause_for_longer_each_time() -> None:
     pace = pace_after(4, 10)
     for pause in (PAUSE_SUCCESSES, 2 * PAUSE_SUCCESSES):
-        for _ in range(5):
+        for _ in range(9):
             pace.record_range(16, result_of(1, 10))
         assert not pace_after(pause - 1, 10, pace).is_short
         assert pace_after(1, 10, pace).is_short
