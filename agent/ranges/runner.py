@@ -24,6 +24,7 @@ import time
 
 TYPE_CHECKING = False  # The import of `typing` takes as long as several members.
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from typing import Final, NoReturn
 
 RECORD: Final = struct.Struct("<BIQQQQQ")
@@ -42,6 +43,8 @@ NAME: Final = b"trimast-runner"
 FILE_BYTES_MAX: Final = 64 * 1024
 RESULT_BYTES_MAX: Final = 256 * 1024
 NEW_FILES_MAX: Final = 256
+INPUT_FILES_MAX: Final = 16_000
+"""The runner shares the memory limit of its members, so it must stay within `RUNNER_BYTES`."""
 SPOOL_BYTES_MAX: Final = 4 * 1024 * 1024
 """No member starts once the spool is this large."""
 FREE_BYTES_MIN: Final = 16 * 1024 * 1024
@@ -76,18 +79,18 @@ class Workspace:
     def __init__(self, libc: ctypes.CDLL, placeholder_time_s: int, *, has_own_shm: bool) -> None:
         self._has_own_shm = has_own_shm
         self._root = os.stat(".")
-        self._inputs: dict[bytes, tuple[int, ...]] = {}
-        tree = self._scan(entries_max=1 << 62)
-        self._inputs = {path: _stamp(path, info) for path, info in tree.items()}
+        self._inputs: set[int] = set()
+        placeholders: list[bytes] = []
+        for path, info in self._scan(b"."):
+            self._inputs.add(_stamp(path, info))
+            if len(self._inputs) > INPUT_FILES_MAX:
+                raise Unusual
+            if not info.st_size and info.st_mtime == placeholder_time_s:
+                placeholders.append(path)
         self._tables = [_open(path) for path in _IPC_TABLES]
         self._vmstat = _open("/proc/vmstat")
         self._kernel_state = self._read_kernel_state()
         self._reads = select.poll()
-        placeholders = [
-            path
-            for path, info in tree.items()
-            if not info.st_size and info.st_mtime == placeholder_time_s
-        ]
         if placeholders:
             # The launcher kills a task for a read, but the next member may be running by then.
             events = libc.inotify_init1(os.O_CLOEXEC)
@@ -107,30 +110,28 @@ class Workspace:
             raise Unusual  # A write may have failed.
         if _stamp(b".", os.stat(".")) != _stamp(b".", self._root):
             raise Unusual
-        tree = self._scan(entries_max=len(self._inputs) + NEW_FILES_MAX)
-        streams = {path: tree[path] for path in _STREAMS.values() if path in tree}
-        for path, stamp in self._inputs.items():
-            if path not in tree or _stamp(path, tree.pop(path)) != stamp:
+        written: Tree = {}
+        unchanged_count = 0
+        for path, info in self._scan(b"."):
+            is_unchanged = _stamp(path, info) in self._inputs
+            unchanged_count += is_unchanged
+            if not is_unchanged or path in _STREAMS.values():
+                written[path] = info
+            if len(written) > NEW_FILES_MAX + len(_STREAMS):
                 raise Unusual
-        return streams | tree
+        if unchanged_count != len(self._inputs):
+            raise Unusual
+        return written
 
-    def _scan(self, entries_max: int) -> Tree:
-        tree: Tree = {}
-
-        def enter(directory: bytes) -> None:
-            with os.scandir(directory) as entries:
-                for entry in entries:
-                    info = entry.stat(follow_symlinks=False)
-                    if stat.S_ISDIR(info.st_mode):
-                        if info.st_dev != self._root.st_dev:
-                            raise Unusual
-                        enter(entry.path)
-                    tree[entry.path] = info
-                    if len(tree) > entries_max:
+    def _scan(self, directory: bytes) -> Iterator[tuple[bytes, os.stat_result]]:
+        with os.scandir(directory) as entries:
+            for entry in entries:
+                info = entry.stat(follow_symlinks=False)
+                if stat.S_ISDIR(info.st_mode):
+                    if info.st_dev != self._root.st_dev:
                         raise Unusual
-
-        enter(b".")
-        return tree
+                    yield from self._scan(entry.path)
+                yield entry.path, info
 
     def _read_kernel_state(self) -> list[bytes]:
         """Return the objects of System V IPC, and the machine's count of kills for memory."""
@@ -138,11 +139,11 @@ class Workspace:
         return [oom_kills, *map(_read, self._tables)]
 
 
-def _stamp(path: bytes, info: os.stat_result) -> tuple[int, ...]:
-    """Return what stays the same unless a member changes its input."""
+def _stamp(path: bytes, info: os.stat_result) -> int:
+    """Return a hash of what stays the same unless a member changes its input."""
     if stat.S_ISDIR(info.st_mode) or path in _STREAMS.values():
-        return info.st_ino, info.st_mode, info.st_gid
-    return info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
+        return hash((path, info.st_ino, info.st_mode, info.st_gid))
+    return hash((path, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns))
 
 
 def _open(path: str) -> int | None:

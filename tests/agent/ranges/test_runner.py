@@ -17,7 +17,7 @@ from trimast.agent.runtime import range_plan
 from trimast.model.command import CommandInfo
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.jobs.placeholder_files import PLACEHOLDER_TIME_S
-from trimast.model.jobs.ranges import Follower
+from trimast.model.jobs.ranges import RUNNER_BYTES, Follower
 
 KEY = TaskKey(JOBS, TaskId("job.0.0"))
 
@@ -69,6 +69,9 @@ def test_a_member_has_its_own_variables_and_sees_only_the_input(sandbox: Path) -
         ("kill $PPID", 0),
         ("echo changed > input", 0),
         ("rm input", 0),
+        ("mv input moved", 0),
+        ("chmod 600 input", 0),
+        ("rm stdout; touch stdout", 0),
         ("cat omitted", 0),
         ("head -c 100000 /dev/zero > large", 0),
         ("(while kill -0 $PPID; do sleep 0.1; done) > /dev/null 2>&1 &", 0),
@@ -81,6 +84,13 @@ def test_an_unusual_member_is_the_last_and_keeps_its_files(
     found, results, has_heir = run(sandbox, f"echo $N > own; if [ $N = 1 ]; then {action}\nfi")
     assert (found, len(results), has_heir) == (code, 1, True)
     assert (sandbox / "own").read_text() == "1\n"
+
+
+def test_a_large_input_takes_no_memory_from_the_members(sandbox: Path) -> None:
+    for number in range(runner.INPUT_FILES_MAX - 10):
+        os.link(sandbox / "input", sandbox / f"input-{number}")
+    _code, results, _has_heir = run(sandbox, "grep RssAnon /proc/$PPID/status")
+    assert 1024 * int(results[2][b"stdout"].split()[1]) < RUNNER_BYTES
 
 
 def encode(path: bytes, mode: int = stat.S_IFREG, data: bytes = b"") -> bytes:
