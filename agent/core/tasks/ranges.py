@@ -82,6 +82,7 @@ def _without_runner(event: ev.ProcessExited, task: Task) -> ev.ProcessExited:
     if memory is not None and memory.limit is not None:
         peak = max(0, memory.peak - RUNNER_BYTES)
         memory = replace(memory, limit=max(0, memory.limit - RUNNER_BYTES), peak=peak)
+        summary = replace(summary, peak_memory_bytes=min(summary.peak_memory_bytes, peak))
     return replace(event, summary=summary, memory=memory)
 
 

@@ -11,7 +11,8 @@ from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.tasks.task import Settlement
 from trimast.model.agent_link import KillTask, ReportsTaken, StatusReports
 from trimast.model.ids import JOBS, TaskId, TaskKey
-from trimast.model.jobs.ranges import Follower, MemberRun, RangeResult
+from trimast.model.jobs.ranges import RUNNER_BYTES, Follower, MemberRun, RangeResult
+from trimast.model.status_update import RunSummary
 from trimast.model.task_lifecycle import TaskState
 
 FIRST = TaskKey(JOBS, TaskId("job.0.0"))
@@ -58,6 +59,18 @@ def test_a_failure_belongs_to_the_heir_whose_report_waits_for_that_of_the_range(
     assert (list_sent(effects), of_type(effects, fx.ReleaseSandbox)) == ([HEIR.task_id], [])
     effects = said(agent, ReportsTaken((last_report(agent, HEIR).uuid,)))
     assert fx.ReleaseSandbox(FIRST, 7, has_failed=True) in effects
+
+
+def test_the_peak_of_an_heir_that_exceeds_its_memory_is_its_own_limit() -> None:
+    agent = agent_with_range()
+    limit_bytes = 32 * 1024 * 1024
+    peak_bytes = limit_bytes + RUNNER_BYTES
+    memory = ev.MemoryExceeded(limit=peak_bytes, usage=0, peak=peak_bytes)
+    feed(agent, ev.ProcessExited(FIRST, 7, None, 9, memory, RunSummary(500, peak_bytes)))
+    settle(agent)
+    summary = last_report(agent, HEIR).summary
+    assert summary is not None
+    assert summary.peak_memory_bytes == limit_bytes
 
 
 def test_the_time_limit_of_an_heir_counts_from_its_own_start() -> None:
