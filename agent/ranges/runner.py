@@ -90,17 +90,19 @@ class Workspace:
         self._tables = [_open(path) for path in _IPC_TABLES]
         self._vmstat = _open("/proc/vmstat")
         self._kernel_state = self._read_kernel_state()
-        self._reads = select.poll()
+        self._changes = select.poll()
+        # A bind mount may have the device of the sandbox, and its files must not be deleted.
+        self._changes.register(os.open("/proc/self/mounts", os.O_RDONLY), select.POLLPRI)
         if placeholders:
             # The launcher kills a task for a read, but the next member may be running by then.
             events = libc.inotify_init1(os.O_CLOEXEC)
             if any(libc.inotify_add_watch(events, path, _ALL_EVENTS) < 0 for path in placeholders):
                 raise Unusual
-            self._reads.register(events, select.POLLIN)
+            self._changes.register(events, select.POLLIN)
 
     def list_written(self) -> Tree:
         """Return the streams and the new entries, each directory after its contents."""
-        if self._reads.poll(0) or self._read_kernel_state() != self._kernel_state:
+        if self._changes.poll(0) or self._read_kernel_state() != self._kernel_state:
             raise Unusual
         if self._has_own_shm and os.listdir("/dev/shm"):
             raise Unusual

@@ -32,7 +32,9 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "7"
 
 
-def run(sandbox: Path, script: str) -> tuple[int, list[dict[bytes, bytes]], bool]:
+def run(
+    sandbox: Path, script: str, through: tuple[str, ...] = ()
+) -> tuple[int, list[dict[bytes, bytes]], bool]:
     """Run three members. Return the exit code, the results, and whether there is an heir."""
     task = replace(
         task_info(KEY), command=CommandInfo(script, shell=True, environment=(("N", "0"),))
@@ -45,7 +47,8 @@ def run(sandbox: Path, script: str) -> tuple[int, list[dict[bytes, bytes]], bool
     )
     start = range_plan.plan_range(order, start, can_mount=False, can_run=True)
     with open(sandbox / "stdout", "ab") as out, open(sandbox / "stderr", "ab") as err:
-        code = subprocess.call(start.arguments, cwd=sandbox, env=variables, stdout=out, stderr=err)
+        arguments = (*through, *start.arguments)
+        code = subprocess.call(arguments, cwd=sandbox, env=variables, stdout=out, stderr=err)
     records = parse_records(cut_spool(sandbox), 3)
     results = [{row.path: data for row, data in parse_files(end.files)} for end in records[1::2]]
     return code, results, len(records) % 2 == 1
@@ -84,6 +87,16 @@ def test_an_unusual_member_is_the_last_and_keeps_its_files(
     found, results, has_heir = run(sandbox, f"echo $N > own; if [ $N = 1 ]; then {action}\nfi")
     assert (found, len(results), has_heir) == (code, 1, True)
     assert (sandbox / "own").read_text() == "1\n"
+
+
+def test_a_directory_that_a_member_has_mounted_keeps_its_files(sandbox: Path) -> None:
+    through = ("unshare", "--map-root-user", "--mount")
+    if subprocess.call([*through, "true"], stderr=subprocess.DEVNULL):
+        pytest.skip("this user cannot create a mount namespace")
+    (sandbox.parent / "data").mkdir()
+    (sandbox.parent / "data/kept").touch()
+    assert run(sandbox, "mkdir data; mount --bind ../data data", through) == (0, [], True)
+    assert (sandbox.parent / "data/kept").exists()
 
 
 def test_a_large_input_takes_no_memory_from_the_members(sandbox: Path) -> None:
