@@ -58,7 +58,9 @@ def describe_usage(instance: InstanceRow, samples: list[TaskUsage]) -> Iterator[
     cpus = usage["asked"].get("cpus", 0) / 1000
     figures = []
     if (interval_s := usage["at_s"] - first["at_s"]) > 0:
-        figures.append(f"{(usage['cpu_s'] - first['cpu_s']) / interval_s:.2f} CPUs now")
+        # Without a counter in the cgroup, the agent adds up processes, and may miss one that exits.
+        used_s = max(0.0, usage["cpu_s"] - first["cpu_s"])
+        figures.append(f"{used_s / interval_s:.2f} CPUs now")
     if (started_at_ms := instance["started_at_ms"]) is not None:
         elapsed_s = max(1.0, usage["at_s"] - started_at_ms / 1000)
         figures.append(f"{usage['cpu_s'] / elapsed_s:.2f} of {cpus:g} CPUs on average")
