@@ -217,6 +217,8 @@ class Sandboxes:
             self._live[heir, launch.fence] = self._live.pop(launch)
         with suppress(FileExistsError, FileNotFoundError):
             os.symlink(heir.task_id, f"{path}{Sidecar.HEIR}")
+        if heir == launch.key:
+            return  # A runner that is slow to start has yet to open its plan and its spool.
         for sidecar in (Sidecar.PLAN, Sidecar.SPOOL):
             Path(f"{path}{sidecar}").unlink(missing_ok=True)
 

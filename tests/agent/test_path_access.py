@@ -25,6 +25,7 @@ REVIEWED: Final = {
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
         launcher/task_cgroups launcher/unix_sockets
+        launcher/stop:_is_runner runtime/range_plan:
         launcher/stop:_read_program launcher/fork:_name_process launcher/starter:_create_mount_point
         results/syncfs runtime/task_ports runtime/launcher_upgrade:_read_command_line
         runtime/podman/security_modules:stacks_profiles runtime/gpu_drivers:_count_pci_devices
@@ -45,7 +46,7 @@ REVIEWED: Final = {
         runtime/accounts runtime/preparation:prepare runtime/preparation:_share
         runtime/node_files:open_parent
         runtime/preparation:_grant_access sandbox/contents:write_sidecar
-        migrations:_name_hidden_results migrations:_read_digests
+        migrations:_name_hidden_results migrations:_read_digests runtime/range_plan:_create_file
         sandbox/contents:read_sidecar launcher/placeholders:begin
         sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
         sandbox/sandboxes:owner_of sandbox/volumes:_hand_over checkpoints/listing:open
@@ -70,6 +71,7 @@ REVIEWED: Final = {
         checkpoints/snapshot:_pin checkpoints/snapshot:_open
     """,
     "It runs as the user of the task.": """
+        ranges/runner runtime/range_plan:_can_use_python
         launcher/relay environments/compile_bytecode environments/install_conda
         runtime/preparation:_make_runtime_directory
     """,

@@ -21,11 +21,11 @@ from trimast.agent.packs.output_routes import OutputRoutes
 from trimast.agent.packs.reader import Reader
 from trimast.agent.packs.sealer import Sealer
 from trimast.agent.packs.transfer import TransferRoutes
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Sidecar, Size
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.peer_routes import PeerRoute
 from trimast.model.agent_link import CopyResults, ExpectedResult, LinkId, ResultsCopied
-from trimast.model.ids import JOBS, JobName, TaskKey
+from trimast.model.ids import JOBS, JobName, LaunchId, TaskKey
 from trimast.model.jobs.info import task_id_of
 from trimast.model.jobs.results import Holder as Source
 from trimast.net.server.http_server import HttpServer, new_application
@@ -269,3 +269,13 @@ def test_unpacking_says_that_an_attempt_has_not_succeeded(tmp_path: Path) -> Non
     assert (tmp_path / "saved/1/stdout").read_bytes() == b"out"
     with pytest.raises(FileExistsError, match="name a new directory"):
         unpack(reader.store.root / JOB, tmp_path / "saved")
+
+
+def test_a_range_that_is_cut_before_its_start_keeps_the_files_of_its_runner(first):
+    sandbox = run(first)
+    files = [Path(f"{sandbox}{sidecar}") for sidecar in (Sidecar.PLAN, Sidecar.SPOOL)]
+    for file in files:
+        file.touch()
+    record = first.sandboxes.find_record(sandbox)
+    first.sandboxes.assign(AGENT, LaunchId(record.key, record.fence), heir=record.key)
+    assert all(file.exists() for file in files)
