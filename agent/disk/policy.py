@@ -200,7 +200,8 @@ def decide(
                 stops = _choose_last_resort(groups, unit, max(lost[unit], thresholds[unit].reserve))
             actions += stops
         # A new task can wait until the leader has let copies go, which may take seconds.
-        promised = _sum_freed([each for each in deletions if each.reason is Reason.YIELD], unit)
+        yields = [deletion for deletion in deletions if deletion.reason is Reason.YIELD]
+        promised = _sum_freed(yields, unit)
         if left - promised + trash[unit] < thresholds[unit].refuse:
             actions += _choose_user(groups, unit, left)
     return [*actions, *deletions[:BATCH_MAX]]

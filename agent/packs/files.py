@@ -193,7 +193,7 @@ def _list_record(record: Record, directory: str, shown_as: str) -> list[FileInfo
     rows: dict[bytes, Row] = {}
     for row, _ in record.read_rows(is_related, is_listing=True):
         name, slash, _ = row.path[len(prefix) :].partition(b"/")
-        # A directory follows its contents, unless it is no result itself.
+        # A directory follows its contents, unless it is not a result itself.
         rows[name] = Row(name, stat.S_IFDIR | 0o755, row.mtime_s) if slash else row
     if prefix and not rows:
         return None

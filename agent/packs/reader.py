@@ -1,6 +1,6 @@
 """Finds and reads the files of launches, which are in a pack, in a sandbox, or in both.
 
-A pack has precedence. The sandbox of a sealed attempt contributes only what is no result.
+A pack has precedence. The sandbox of a sealed attempt contributes only its scratch files.
 All methods block, and any thread may call them.
 """
 

@@ -44,7 +44,7 @@ class Stage(Enum):
     """What the files of a sandbox are."""
 
     LOG = auto()
-    """Those of a service or a framework, which are never sealed."""
+    """The files of a service or a framework, which are never sealed."""
     OPEN = auto()
     """The results of a batch attempt that runs, or has yet to be sealed."""
     INTERRUPTED = auto()

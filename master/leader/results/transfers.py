@@ -18,7 +18,7 @@ Step = tuple[LinkId, CopyResults | CopyCheckpoint] | Command | None
 Steps = Iterator[Step]
 HoldersByJob = dict[JobName, set[Holders]]
 Subject = AgentId | int
-"""What one transfer of a job has to itself: a source's results, or an instance's checkpoint."""
+"""The subject of at most one transfer of a job: a source's results, or a checkpoint."""
 
 
 class Traffic(Enum):
