@@ -20,9 +20,9 @@ from trimast.agent.disk.deletions import DeletionRecord
 from trimast.agent.disk.jobs import JOBS_PER_REQUEST, READ_GRACE_MS, Job, Jobs
 from trimast.agent.disk.policy import Delete, FileGroup, Kind, Reason
 from trimast.agent.packs.format import PackKind
-from trimast.agent.packs.rewriting import keep_only_streams
 from trimast.agent.packs.segments import COPIED_BYTES_MAX, HeldCheckpoint
 from trimast.agent.packs.store import Pack, PackStore
+from trimast.agent.packs.superseded_attempts import keep_only_streams
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import current_user, working_for

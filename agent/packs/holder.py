@@ -16,7 +16,7 @@ from msgspec import Struct, field
 
 from trimast.agent.packs.format import Entry, PackDamaged, PackKind, Row, list_blocks, read_frame
 from trimast.agent.packs.reader import Reader
-from trimast.agent.packs.sealing import write_blob
+from trimast.agent.packs.sandbox_sealer import write_blob
 from trimast.agent.packs.transfer import OFFER, Offer
 from trimast.agent.packs.writer import PackWriter, RecordWriter
 from trimast.agent.sandbox.contents import Size

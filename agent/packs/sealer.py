@@ -11,7 +11,7 @@ import structlog
 from msgspec import Struct, field
 
 from trimast.agent.packs.format import Entry, PackKind
-from trimast.agent.packs.sealing import SandboxSealer
+from trimast.agent.packs.sandbox_sealer import SandboxSealer
 from trimast.agent.packs.store import PackStore
 from trimast.agent.packs.writer import PackWriter, SyncFailed
 from trimast.agent.sandbox.sandboxes import SandboxRecord, Stage

@@ -4,7 +4,7 @@ from typing import Any, Final, TypeGuard
 
 from trimast.master.registry import epochs, requests, versions
 from trimast.master.registry.access import auth, handover, logins, sign_on
-from trimast.master.registry.checkpoints import copies, rounds, yielding
+from trimast.master.registry.checkpoints import copies, rounds, spare_copies
 from trimast.master.registry.cluster import (
     agent_rules,
     agents,
@@ -58,7 +58,7 @@ _SUBJECTS: Final = (
     drills,
     rewinds,
     rounds,
-    yielding,
+    spare_copies,
     sign_on,
     time_limits,
     notifications,

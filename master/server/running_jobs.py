@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from trimast.auth.principal import current_principal
 from trimast.link.orders import CHECKPOINT_ID, HELD_COPIES
 from trimast.link.reports import ROUND_REPORT
-from trimast.master.leader.holders.yielding import plan_yield, select_given_up
+from trimast.master.leader.holders.spare_copies import plan_yield, select_given_up
 from trimast.master.leader.results.checkpoints import find_need, find_readable_checkpoints
 from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.leader.scheduler.leases import can_renew, still_counts

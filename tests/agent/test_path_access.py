@@ -35,7 +35,7 @@ REVIEWED: Final = {
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
-        migrations:take_over packs/sealing:write_blob checkpoints/carried:copy_if_resting
+        migrations:take_over packs/sandbox_sealer:write_blob checkpoints/carried:copy_if_resting
         runtime/podman/exit_marker runtime/uses/routes runtime/loopbacks launcher/own_networks
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user

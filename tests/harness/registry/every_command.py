@@ -37,7 +37,7 @@ from trimast.master.registry.access.logins import (
 from trimast.master.registry.access.sign_on import GrantGroup, LinkUser, SetProvider, SignOn
 from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
 from trimast.master.registry.checkpoints.rounds import MemberCopy, RecordCopyRound
-from trimast.master.registry.checkpoints.yielding import GiveUpCopies
+from trimast.master.registry.checkpoints.spare_copies import GiveUpCopies
 from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.harness.leader.copying_cluster import CopyingCluster
 from tests.harness.leader.stored_jobs import mark_fetched
 from trimast.master.leader.holders.targets import ABSENCE_TIMEOUTS
-from trimast.master.registry.checkpoints.yielding import GiveUpCopies
+from trimast.master.registry.checkpoints.spare_copies import GiveUpCopies
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.records import Drain
 from trimast.master.registry.results.eviction import EvictJobs

@@ -2,7 +2,7 @@
 
 from trimast.master.leader.holders.state import Copies
 from trimast.master.registry.checkpoints.copies import find_checkpoint
-from trimast.master.registry.checkpoints.yielding import GiveUpCopies
+from trimast.master.registry.checkpoints.spare_copies import GiveUpCopies
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.results.holders import select_held
 from trimast.model.agent_link import CopyResults, HeldCopies
