@@ -1,7 +1,7 @@
 """Readers and dependent jobs get exactly the deciding attempts from a result store."""
 
 import shutil
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -140,7 +140,8 @@ def test_an_input_is_not_lost_if_its_store_returns_just_after_the_read(
     away = stored.parent.rename(tmp_path / "away")
 
     def mount_store(error: Exception, *_: str) -> Exception:
-        away.rename(stored.parent)
+        with suppress(FileNotFoundError):  # each instance is read by a thread of its own
+            away.rename(stored.parent)
         return error
 
     monkeypatch.setattr("trimast.agent.sandbox.fetcher.job_inputs.allow_for_cache", mount_store)
