@@ -38,11 +38,3 @@ def get_file(
             return response.status, await response.read()
 
     return asyncio.run(ask())
-
-
-def wait_for_next_timestamp(probe: Path) -> float:
-    probe.touch()
-    before_s = probe.stat().st_ctime
-    while probe.stat().st_ctime == before_s:
-        probe.touch()
-    return probe.stat().st_ctime
