@@ -246,7 +246,7 @@ class RunningAgent:
             uploader=self._execution.uploader,
             manifests=self._execution.manifests,
             holder=self._storage.holder,
-            settler=self._storage.settler,
+            settler=self._execution.settler,
             seal=self._storage.seal,
             disk_limits=disk_limits,
             volumes=self._execution.volumes,
@@ -382,11 +382,11 @@ class RunningAgent:
             await self._link.say_goodbye()
         await self._link.stop()
         await self._execution.containerizer.close(end=stopping is not None and stopping.end_tasks)
+        self._execution.settler.close()
         self._execution.uploader.close()
         await self._storage.checkpoints.close()
         await self._storage.holder.close()
         await self._execution.manifests.close()
-        self._storage.settler.close()
         await self._storage.sealer.close()
         await self._storage.fetcher.close()
         self._execution.volumes.close()

@@ -14,6 +14,7 @@ from trimast.agent.disk.usage import Sources
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.ranges.settler import Settler
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.uploader import Uploader
@@ -90,6 +91,7 @@ class Execution:
             rotation=storage.logs.lock,
             registry=context.registry,
         )
+        self.settler = Settler(storage.sandboxes, storage.store, self.uploader, context.submit)
 
     def has_cgroups(self) -> bool:
         return not self.containerizer.no_isolation_reason

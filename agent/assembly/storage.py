@@ -19,7 +19,6 @@ from trimast.agent.packs.holder import Holder
 from trimast.agent.packs.reader import Reader
 from trimast.agent.packs.sealer import Sealer
 from trimast.agent.packs.store import PackStore
-from trimast.agent.ranges.settler import Settler
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
@@ -29,7 +28,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.steps import StepRunner
 from trimast.agent.server.task_sampler import TaskSampler
 from trimast.model.ids import JOBS, LaunchId, TaskKey
-from trimast.model.status_update import Upload
+from trimast.model.jobs.results import Upload
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc.content import ContentReader
 
@@ -131,7 +130,6 @@ class Storage:
         self.store = PackStore(context.work_dir.packs)
         self.reader = Reader(self.sandboxes, self.store, self.logs.lock, self.conversion.convert)
         self.sealer = Sealer(self.store, self.logs.lock)
-        self.settler = Settler(self.sandboxes, self.store, context.submit)
         self.finished = FinishedSandboxes(
             self.sandboxes, self.sealer, context.link.find_running, context.registry
         )

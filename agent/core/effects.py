@@ -224,13 +224,15 @@ class LimitUpload(Value):
 
 
 class CutRange(Value):
-    """Let a runner start nothing more, and seal what it has finished. `RangeCut` follows.
+    """Let a runner start nothing more, and store and seal what it has finished. `RangeCut` follows.
 
     Repeating this has the same result.
 
     Attributes:
         start_ticks: When its process has started, or 0 if that is unknown.
         has_exited: Whether its process is gone.
+        plans: What to do with the results of each member, or (). `UploadDelayed` may come first.
+        upload_limit_ms: The time after which those uploads are abandoned, or None.
     """
 
     agent_id: AgentId
@@ -239,6 +241,8 @@ class CutRange(Value):
     followers: tuple[int, ...]
     start_ticks: int
     has_exited: bool
+    plans: tuple[ResultPlan, ...] = ()
+    upload_limit_ms: int | None = None
 
 
 class AssignSandbox(Value):

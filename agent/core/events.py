@@ -135,11 +135,16 @@ class ExitObserved(Value):
 
 
 class RangeCut(Value):
-    """The response to `CutRange`. The results in the settlement are durable."""
+    """The response to `CutRange`. The results in the settlement are durable.
+
+    Attributes:
+        uploads: The outcome for each of its runs, if the order had plans.
+    """
 
     key: TaskKey
     fence: int
     settlement: Settlement
+    uploads: tuple[UploadEnded, ...] = ()
 
 
 class ProcessPaused(Value):

@@ -294,7 +294,7 @@ def _read_record(record: Record, query: FileQuery) -> Generator[ResultFile, None
     has_found = False
     for row, data in record.read_rows(is_wanted, is_listing=query.is_listing):
         has_found = True
-        fields = _describe(row, name or os.fsdecode(row.path), query)
+        fields = describe_row(row, name or os.fsdecode(row.path), query)
         if not stat.S_ISREG(row.mode):
             yield fields, ()
         elif not row.blob:
@@ -333,7 +333,7 @@ def _read_blob(
         raise errors[0]
 
 
-def _describe(row: Row, path: str, query: FileQuery) -> dict[str, Any]:
+def describe_row(row: Row, path: str, query: FileQuery) -> dict[str, Any]:
     """Return the fields of the `FileHeader` of a row."""
     if stat.S_ISLNK(row.mode):
         return {"path": path, "link": os.fsdecode(row.link)}

@@ -1,32 +1,31 @@
-"""Cuts ranges, and seals the members that have succeeded into a pack."""
+"""Cuts ranges, and stores and seals the results of the members that have exited."""
 
 import asyncio
-import os
-import stat
 import time
 from collections.abc import Callable, Sequence
-from itertools import batched
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
-from trimast.agent.core.effects import CutRange
-from trimast.agent.core.events import RangeCut
+from trimast.agent.core.effects import CutRange, UploadResults
+from trimast.agent.core.events import RangeCut, UploadEnded
 from trimast.agent.core.tasks.checks import TICK_MS
 from trimast.agent.core.tasks.task import Settlement
-from trimast.agent.packs.format import Entry, PackKind, Row, Summary
+from trimast.agent.packs.format import Entry, PackKind
 from trimast.agent.packs.store import PackStore
-from trimast.agent.packs.writer import RecordWriter
+from trimast.agent.ranges.members import Member, Selector
 from trimast.agent.ranges.runner import read_clock_us
 from trimast.agent.ranges.spool import BadSpool, SpoolRecord, cut_spool, parse_files, parse_records
-from trimast.agent.sandbox.contents import Contents, Sidecar
+from trimast.agent.results.uploader import Uploader
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.auth.principal import current_user, working_for
+from trimast.model.ids import LaunchId
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.ranges import MemberRun, RangeResult
-from trimast.model.jobs.sandbox_paths import is_output_name
-from trimast.output.protocol import STREAMS
+from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 
@@ -40,23 +39,24 @@ class Settler:
     """Performs `CutRange`."""
 
     def __init__(
-        self, sandboxes: Sandboxes, store: PackStore, submit: Callable[[RangeCut], None]
+        self,
+        sandboxes: Sandboxes,
+        store: PackStore,
+        uploader: Uploader,
+        submit: Callable[[RangeCut], None],
     ) -> None:
         self._sandboxes = sandboxes
         self._store = store
+        self._uploader = uploader
         self._submit = submit
         self._threads = FairThreads("settle", THREADS_PER_USER, current_user=current_user)
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def cut_soon(self, order: CutRange) -> None:
+    def cut_soon(self, order: CutRange, *, account: str = "", bytes_max: int | None = None) -> None:
+        """Begin a cut. See `Transfer` for the further arguments."""
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
-
-        async def cut() -> None:
-            settlement = await self._threads.run(settle, self._store, sandbox, order)
-            self._submit(RangeCut(order.key, order.fence, settlement))
-
         with working_for(self._sandboxes.owner_at(sandbox)):
-            task = start_critical_task(cut())
+            task = start_critical_task(self._settle(order, sandbox, account, bytes_max))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -66,28 +66,101 @@ class Settler:
             task.cancel()
         self._threads.shutdown(wait=False)
 
-
-def settle(store: PackStore, sandbox: Path, order: CutRange) -> Settlement:
-    """Cut a range, and return its settlement once its results are durable. This blocks."""
-    first = InstanceId.parse(order.key.task_id)
-    numbers = (first.number, *order.followers)
-    try:
-        records = parse_records(cut_spool(sandbox), len(numbers))
-        timer = _Timer(order)
-        runs = _seal(store, sandbox, order, records, timer)
-    except (OSError, BadSpool) as error:
-        if not isinstance(error, FileNotFoundError):  # An earlier cut has been recorded.
+    async def _settle(
+        self, order: CutRange, sandbox: Path, account: str, bytes_max: int | None
+    ) -> None:
+        try:
+            settlement, members = await self._threads.run(cut, sandbox, order)
+            began_ms = monotonic_ms()
+            uploads = await self._upload(order, members, sandbox, account, bytes_max)
+            assert settlement.result is not None
+            result = replace(settlement.result, upload_ms=monotonic_ms() - began_ms)
+            await self._threads.run(seal, self._store, sandbox, order, members, uploads)
+            event = RangeCut(order.key, order.fence, replace(settlement, result=result), uploads)
+        except (OSError, BadSpool) as error:
             log.warning("range_not_settled", task_id=order.key.task_id, error=str(error))
-        return Settlement()
+            event = RangeCut(order.key, order.fence, Settlement())
+        self._submit(event)
+
+    async def _upload(
+        self,
+        order: CutRange,
+        members: Sequence[Member],
+        sandbox: Path,
+        account: str,
+        bytes_max: int | None,
+    ) -> tuple[UploadEnded, ...]:
+        """Check and store the results of members, like those of tasks."""
+        ends: list[asyncio.Future[UploadEnded]] = []
+        for member, plan in zip(members, order.plans, strict=False):
+            ends.append(asyncio.get_running_loop().create_future())
+            self._uploader.start(
+                UploadResults(order.agent_id, order.key, order.fence, plan),
+                sandbox,
+                account=account,
+                bytes_max=bytes_max,
+                files=member.list_files(),
+                on_end=ends[-1].set_result,
+            )
+        if order.upload_limit_ms is not None:
+            self._uploader.limit(LaunchId(order.key, order.fence), order.upload_limit_ms)
+        return tuple(await asyncio.gather(*ends))
+
+
+def cut(sandbox: Path, order: CutRange) -> tuple[Settlement, list[Member]]:
+    """Cut a range, and return its results too. This blocks. Raises OSError, BadSpool."""
+    numbers = (InstanceId.parse(order.key.task_id).number, *order.followers)
+    records = parse_records(cut_spool(sandbox), len(numbers))
     if not records:
         # A runner that is slow to start still runs the first member, or exits with an error.
-        return Settlement(RangeResult(heir=None if order.has_exited else first.number))
+        return Settlement(RangeResult(heir=None if order.has_exited else numbers[0])), []
+    timer = _Timer(order)
+    selector = Selector(sandbox, order.plans)
+    members: list[Member] = []
+    runs: list[MemberRun] = []
+    for position, (start, end) in enumerate(zip(records[::2], records[1::2], strict=False)):
+        members.append(selector.select(position, numbers[position], parse_files(end.files)))
+        runs.append(timer.describe(start, end, is_silent=members[-1].is_silent))
+    heir = None
+    if len(records) % 2:
+        heir = numbers[len(runs)]
+        selector.hand_over(len(runs))
     last = records[-1]
     lead_ms = timer.measure_ms(last.at_us)
     elapsed_ms = lead_ms if order.has_exited else timer.measure_ms(timer.now_us)
-    heir = numbers[len(runs)] if len(records) % 2 else None
-    result = RangeResult(runs, heir, busy_milli=min(1000, last.busy_us // max(1, elapsed_ms)))
-    return Settlement(result, lead_ms, min(last.total_cpu_us // 1000, _FIGURE_MAX))
+    busy_milli = min(1000, last.busy_us // max(1, elapsed_ms))
+    result = RangeResult(tuple(runs), heir, busy_milli)
+    return Settlement(result, lead_ms, min(last.total_cpu_us // 1000, _FIGURE_MAX)), members
+
+
+def seal(
+    store: PackStore,
+    sandbox: Path,
+    order: CutRange,
+    members: Sequence[Member],
+    uploads: Sequence[UploadEnded],
+) -> None:
+    """Publish the results of members. This blocks. Raises OSError."""
+    first = InstanceId.parse(order.key.task_id)
+    by_kind: dict[PackKind, list[Member]] = {}
+    for member, upload in zip_longest(members, uploads):
+        by_kind.setdefault(_classify(order, upload), []).append(member)
+    for kind, its_members in by_kind.items():
+        with store.write(owner_of(sandbox), kind) as writer:
+            for member in its_members:
+                with writer.add_record(Entry(member.number, first.attempt, order.fence)) as record:
+                    for row, data in member.rows:
+                        record.add(row, data)
+                    record.end_frame(member.summary)
+            store.publish(first.job, writer)
+
+
+def _classify(order: CutRange, upload: UploadEnded | None) -> PackKind:
+    if upload is None:
+        return PackKind.RESULTS
+    if order.plans[0].store and not upload.error:
+        return PackKind.STORED
+    return PackKind.FAILED if upload.error or upload.missing else PackKind.RESULTS
 
 
 class _Timer:
@@ -115,49 +188,3 @@ class _Timer:
             peak_memory_bytes=1024 * min(end.peak_kib, _FIGURE_MAX),
             is_silent=is_silent,
         )
-
-
-def _seal(
-    store: PackStore, sandbox: Path, order: CutRange, records: Sequence[SpoolRecord], timer: _Timer
-) -> tuple[MemberRun, ...]:
-    """Publish the results of the members that have succeeded. Raises OSError, BadSpool."""
-    pairs = list(batched(records[: len(records) // 2 * 2], 2, strict=True))
-    if not pairs:
-        return ()
-    first = InstanceId.parse(order.key.task_id)
-    owner = os.lstat(sandbox)
-    rule = Contents((), has_environment=os.path.exists(f"{sandbox}{Sidecar.ENVIRONMENT}"))
-    runs: list[MemberRun] = []
-    with store.write(owner_of(sandbox), PackKind.RESULTS) as writer:
-        for number, (start, end) in zip((first.number, *order.followers), pairs, strict=False):
-            with writer.add_record(Entry(number, first.attempt, order.fence)) as record:
-                is_silent = _write_record(record, parse_files(end.files), rule, owner)
-            runs.append(timer.describe(start, end, is_silent=is_silent))
-        store.publish(first.job, writer)
-    return tuple(runs)
-
-
-def _write_record(
-    record: RecordWriter, rows: list[tuple[Row, bytes]], rule: Contents, owner: os.stat_result
-) -> bool:
-    """Write what the sealer would have taken from a sandbox. Return whether that is nothing."""
-    is_silent = True
-    has_scratch = False
-    for row, data in sorted(rows, key=lambda pair: _position_of(pair[0])):
-        path = os.fsdecode(row.path)
-        if path in STREAMS:
-            record.add(row, data)
-            is_silent &= not data
-        elif rule.is_result_name(path) and not is_output_name(path):
-            record.add(row, data)
-            is_silent = False
-        elif not stat.S_ISDIR(row.mode):
-            has_scratch = True
-    summary = Summary(owner.st_uid, owner.st_gid, has_scratch, has_environment=rule.has_environment)
-    record.end_frame(summary)
-    return is_silent
-
-
-def _position_of(row: Row) -> tuple[bool, list[bytes]]:
-    """Return a sort key: the streams come first, and a directory follows its contents."""
-    return os.fsdecode(row.path) not in STREAMS, [*row.path.split(b"/"), b"\xff" * 256]

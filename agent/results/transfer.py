@@ -17,7 +17,7 @@ from trimast.agent.results.directory import Destination, DirectoryWriter
 from trimast.agent.sandbox.contents import is_result_file_checked
 from trimast.agent.sandbox.fetcher.job_inputs import check_listed
 from trimast.agent.sandbox.file_set import FileSet
-from trimast.agent.sandbox.output_files import read_results
+from trimast.agent.sandbox.output_files import ResultFile, read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
 from trimast.output.protocol import STREAMS
@@ -38,8 +38,6 @@ SMALL_ENTRIES_MAX: Final = 32
 SMALL_BYTES_MAX: Final = 256 * 1024
 """With more files or bytes than these, an attempt would delay the others in a batch."""
 
-_File = tuple[Mapping[str, Any], Iterable[bytes]]
-
 
 class Transfer:
     """The results of one attempt on their way to a store.
@@ -49,6 +47,7 @@ class Transfer:
         rotation: The lock of the log rotation.
         account: The Unix account to which the job's owner is mapped, or "".
         bytes_max: The disk limit of the task, or None.
+        files: The results of a member of a range, which are no longer in the sandbox.
 
     Attributes:
         missing: The patterns of `outputs` that match no file, once that is known.
@@ -65,6 +64,7 @@ class Transfer:
         *,
         account: str = "",
         bytes_max: int | None = None,
+        files: Sequence[ResultFile] | None = None,
     ) -> None:
         self.missing: tuple[str, ...] = ()
         self.progress_s = 0.0
@@ -72,6 +72,7 @@ class Transfer:
         self._plan = plan
         self._account = account
         self._bytes_max = bytes_max
+        self._files = files
         self._sandbox = sandbox
         self._stores = stores
         self._rotation = rotation
@@ -114,7 +115,7 @@ class Transfer:
         if not directory.syncs_whole:
             return None  # Each file needs an fsync, and those are faster in parallel.
         with closing(self._read(SMALL_ENTRIES_MAX)) as files:
-            small: list[_File] = []
+            small: list[ResultFile] = []
             size = 0
             for fields, contents in files:
                 size += fields.get("size", 0)
@@ -128,7 +129,7 @@ class Transfer:
         self._copy(small, directory)
         return directory
 
-    def _check_outputs(self, read: Callable[[], Iterable[_File]]) -> None:
+    def _check_outputs(self, read: Callable[[], Iterable[ResultFile]]) -> None:
         outputs = self._plan.outputs
 
         def list_files() -> Iterator[tuple[str, str]]:
@@ -156,7 +157,7 @@ class Transfer:
                 is_permanent=True,
             )
 
-    def _copy(self, files: Iterable[_File], store: Bucket | DirectoryWriter) -> None:
+    def _copy(self, files: Iterable[ResultFile], store: Bucket | DirectoryWriter) -> None:
         prefix = self._plan.prefix
         self._position = 0
         self._read_error = None
@@ -196,12 +197,18 @@ class Transfer:
         manifest_bytes, chunks = self._manifest.encode(is_result_file_checked=is_checked)
         store.write(prefix + MANIFEST_SUFFIX, manifest_bytes, chunks)
 
-    def _read(self, entries_max: int | None = None) -> Generator[_File]:
-        """Yield the results. A directory that its contents imply is left out."""
+    def _list_files(self, entries_max: int | None) -> Generator[ResultFile]:
+        if self._files is not None:
+            yield from self._files
+            return
         outputs = self._plan.outputs
-        files = read_results(
+        yield from read_results(
             self._sandbox, "*", self._rotation, outputs, entries_max, has_directories=True
         )
+
+    def _read(self, entries_max: int | None = None) -> Generator[ResultFile]:
+        """Yield the results. A directory that its contents imply is left out."""
+        files = self._list_files(entries_max)
         previous = ""
         count = 0
         total_bytes = 0

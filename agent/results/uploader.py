@@ -28,6 +28,7 @@ from trimast.agent.core.effects import UploadResults
 from trimast.agent.core.events import UploadDelayed, UploadEnded
 from trimast.agent.errors import report_internal_error
 from trimast.agent.results.transfer import Transfer, store_batch
+from trimast.agent.sandbox.output_files import ResultFile
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
 from trimast.process.fair_slots import FairSlots
@@ -80,6 +81,7 @@ class _Upload(Struct, eq=False):
     """An upload that has not ended.
 
     Attributes:
+        order: For a member of a range, it has the key of the range and the plan of the member.
         may_batch: Whether it is yet to be tried in a batch, which does not count as a try.
         waited_s: When the uploads before it in its queue last made progress.
         due_s: When it is abandoned even if it makes progress, because its task is being killed.
@@ -88,14 +90,18 @@ class _Upload(Struct, eq=False):
 
     order: UploadResults
     transfer: Transfer
+    on_end: Callable[[UploadEnded], None]
     begun_s: float
     may_batch: bool
     waited_s: float = 0.0
     due_s: float = float("inf")
     is_queued: bool = False
-    is_delayed: bool = False
     tries: int = 0
     error: str = ""
+
+    @property
+    def launch(self) -> LaunchId:
+        return LaunchId(self.order.key, self.order.fence)
 
     @property
     def queue_name(self) -> tuple[str, str]:
@@ -106,7 +112,7 @@ class Uploader:
     """Responds to each `UploadResults` with one `UploadEnded`.
 
     Args:
-        on_delay: Called at most once for each upload, before it ends.
+        on_delay: Called at most once for each task, before its uploads end.
         stores: The agent's `result_stores`.
         timeout_ms: The time without progress after which an upload fails.
         rotation: The lock of the log rotation.
@@ -131,13 +137,14 @@ class Uploader:
         self._backoff_first_ms = backoff_first_ms
         self._random = Random()
         self._loop = asyncio.get_running_loop()
-        self._uploads: dict[LaunchId, _Upload] = {}
+        self._uploads: dict[LaunchId, set[_Upload]] = {}
+        self._delayed: set[LaunchId] = set()
         self._queues: dict[tuple[str, str], _Queue] = {}
         self._slots = FairSlots("uploads", THREADS_MAX, per_user_max=THREADS_PER_USER)
         self._threads = DaemonThreads()
         self._timer: asyncio.TimerHandle | None = None
         self._is_dispatch_due = False
-        self._metrics = _Metrics(registry, lambda: len(self._uploads))
+        self._metrics = _Metrics(registry, lambda: sum(map(len, self._uploads.values())))
 
     def start(
         self,
@@ -146,8 +153,14 @@ class Uploader:
         *,
         account: str = "",
         bytes_max: int | None = None,
+        files: Sequence[ResultFile] | None = None,
+        on_end: Callable[[UploadEnded], None] | None = None,
     ) -> None:
-        """Begin an upload. See `Transfer` for the arguments."""
+        """Begin an upload. See `Transfer` for the arguments.
+
+        Args:
+            on_end: Gets the event instead. A range has an upload for each member.
+        """
         transfer = Transfer(
             order.plan,
             sandbox,
@@ -155,26 +168,30 @@ class Uploader:
             self._rotation,
             account=account,
             bytes_max=bytes_max,
+            files=files,
         )
-        upload = _Upload(
-            order, transfer, time.monotonic(), order.plan.store.startswith(FILE_SCHEME)
-        )
-        self._uploads[LaunchId(order.key, order.fence)] = upload
+        may_batch = order.plan.store.startswith(FILE_SCHEME)
+        upload = _Upload(order, transfer, on_end or self._submit, time.monotonic(), may_batch)
+        self._uploads.setdefault(upload.launch, set()).add(upload)
         self._enqueue(upload)
         if self._timer is None:
             self._timer = self._loop.call_later(CHECK_INTERVAL_S, self._expire)
 
     def limit(self, launch: LaunchId, left_ms: int) -> None:
-        """Abandon an upload unless it succeeds within this time."""
-        if upload := self._uploads.get(launch):
+        """Abandon the uploads of a task unless they succeed within this time."""
+        for upload in self._uploads.get(launch, ()):
             upload.due_s = min(upload.due_s, time.monotonic() + left_ms / 1000)
 
     def close(self) -> None:
         """Abandon all uploads without an event. A restarted agent begins them again."""
-        while self._uploads:
-            self._uploads.popitem()[1].transfer.is_abandoned = True
+        for upload in self._list_uploads():
+            upload.transfer.is_abandoned = True
+        self._uploads.clear()
         if self._timer is not None:
             self._timer.cancel()
+
+    def _list_uploads(self) -> list[_Upload]:
+        return [upload for uploads in self._uploads.values() for upload in uploads]
 
     def _enqueue(self, upload: _Upload) -> None:
         name = upload.queue_name
@@ -258,7 +275,7 @@ class Uploader:
 
     def _expire(self) -> None:
         now_s = time.monotonic()
-        for upload in list(self._uploads.values()):
+        for upload in self._list_uploads():
             stalled_s = now_s - self._find_progress(upload)
             if now_s >= upload.due_s:
                 self._end(upload, upload.error or "the task was stopped meanwhile")
@@ -268,7 +285,7 @@ class Uploader:
                     "network, or raise the agents' --upload-timeout-ms"
                 )
                 self._end(upload, upload.error or silence)
-            elif stalled_s >= DELAYED_AFTER_S and not upload.is_delayed:
+            elif stalled_s >= DELAYED_AFTER_S and upload.launch not in self._delayed:
                 self._report_delay(upload)
         if self._uploads:
             self._timer = self._loop.call_later(CHECK_INTERVAL_S, self._expire)
@@ -276,7 +293,7 @@ class Uploader:
             self._timer = None
 
     def _report_delay(self, upload: _Upload) -> None:
-        upload.is_delayed = True
+        self._delayed.add(upload.launch)
         order = upload.order
         log.warning("upload_delayed", **order.key._asdict(), store=order.plan.store)
         place = order.plan.store or "its sandbox"
@@ -299,7 +316,11 @@ class Uploader:
     def _end(self, upload: _Upload, error: str) -> None:
         order = upload.order
         metrics = self._metrics
-        del self._uploads[LaunchId(order.key, order.fence)]
+        uploads = self._uploads[upload.launch]
+        uploads.remove(upload)
+        if not uploads:
+            del self._uploads[upload.launch]
+            self._delayed.discard(upload.launch)
         upload.transfer.is_abandoned = True
         if error:
             metrics.failed.inc()
@@ -309,7 +330,7 @@ class Uploader:
             metrics.stored.inc()
             metrics.bytes.inc(upload.transfer.stored_bytes)
             metrics.seconds.observe(time.monotonic() - upload.begun_s)
-        self._submit(UploadEnded(order.key, order.fence, error, upload.transfer.missing))
+        upload.on_end(UploadEnded(order.key, order.fence, error, upload.transfer.missing))
 
 
 class DaemonThreads:

@@ -27,6 +27,7 @@ from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
+from trimast.agent.runtime.range_plan import restrict_to_written
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.contents import (
@@ -298,6 +299,8 @@ class LaunchFetcher:
         checkpoint = "" if order.checkpoint is None else order.checkpoint.directory
         await asyncio.to_thread(record_input, sandbox, checkpoint)
         self._sandboxes.mark_input(sandbox)
+        if order.followers:
+            await asyncio.to_thread(restrict_to_written, order, sandbox)
         if order.checkpoint is not None:
             assert self._checkpoints is not None
             await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)

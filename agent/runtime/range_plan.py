@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.launcher.messages import StartTask, Streams
 from trimast.agent.ranges import runner
+from trimast.agent.ranges.members import has_input_among
 from trimast.agent.runtime.command_line import program_and_arguments
-from trimast.agent.sandbox.contents import Sidecar
+from trimast.agent.sandbox.contents import Sidecar, write_sidecar
 from trimast.model.jobs.info import InstanceId, task_id_of
 from trimast.model.jobs.placeholder_files import PLACEHOLDER_TIME_S
 from trimast.model.jobs.ranges import RANGE_MS, RUNNER_BYTES
@@ -46,8 +47,7 @@ def plan_range(
         start = replace(start, bounds=replace(bounds, mem_bytes=mem_bytes, pids_max=pids_max))
     spool_path = f"{start.directory}{Sidecar.SPOOL}"
     if not can_run or not _can_use_python(start):
-        record = runner.RECORD.pack(runner.STARTED, 0, runner.read_clock_us(), 0, 0, 0, 0)
-        _create_file(spool_path, record + runner.END, owner=None)
+        _create_file(spool_path, _encode_first_alone(), owner=None)
         return start
     changed = {name for follower in order.followers for name, _ in follower.environment}
     variables = dict(order.task.command.environment)
@@ -71,6 +71,24 @@ def plan_range(
         # The runner has pipes of its own. The relay only keeps the task's network open.
         streams=None if start.loopback is None else Streams(),
     )
+
+
+def restrict_to_written(order: StartProcess, sandbox: Path) -> None:
+    """Let only the first member run if an input is a result. This blocks. Raises OSError.
+
+    A runner records only the files that its members write.
+    """
+    if order.results is None or not order.results.outputs:
+        return
+    outputs = set(order.results.outputs).union(*(member.outputs for member in order.followers))
+    if has_input_among(sandbox, outputs):
+        write_sidecar(sandbox, Sidecar.SPOOL, _encode_first_alone())
+
+
+def _encode_first_alone() -> bytes:
+    """Return a spool that was cut while the first member was running."""
+    record = runner.RECORD.pack(runner.STARTED, 0, runner.read_clock_us(), 0, 0, 0, 0)
+    return record + runner.END + bytes([runner.CUT])
 
 
 def _list_members(order: StartProcess, start: StartTask) -> Iterator[runner.Member]:

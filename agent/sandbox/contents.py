@@ -267,6 +267,11 @@ def record_outputs(sandbox: Path, outputs: Collection[str], cwd: str = "") -> No
     write_sidecar(sandbox, Sidecar.OUTPUTS, msgpack.encode(patterns))
 
 
+def replace_outputs(recorded: Collection[str], outputs: Collection[str]) -> list[str]:
+    """Return what `record_outputs` would have recorded for another instance of the same job."""
+    return [*outputs, *list(recorded)[len(outputs) :]]
+
+
 def is_result_file_checked(sandbox: Path) -> bool:
     """Return whether a task's `OUTPUTS` sidecar has `_CHECKS_RESULT_FILE`. Raises OSError."""
     return _CHECKS_RESULT_FILE in (read_sidecar(sandbox, Sidecar.OUTPUTS, list[str]) or ())

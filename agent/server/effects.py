@@ -174,7 +174,7 @@ class EffectPerformer:
             case fx.WriteTimeLimit():
                 self._write_time_limit(effect)
             case fx.CutRange():
-                self._settler.cut_soon(effect)
+                self._cut(effect)
             case fx.AssignSandbox():
                 self._assign_sandbox(effect)
             case fx.UploadResults():
@@ -318,9 +318,15 @@ class EffectPerformer:
         except OSError as error:
             log.warning("heir_not_recorded", **_log_fields(order), error=error.strerror)
 
-    def _upload(self, order: fx.UploadResults) -> None:
-        sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
+    def _cut(self, order: fx.CutRange) -> None:
         bytes_max = self._disk_limits.granted_to(self._state.tasks[order.key])
+        login = self._access.find_login(order.plans[0].owner_directory) if order.plans else ""
+        self._settler.cut_soon(order, account=login, bytes_max=bytes_max)
+
+    def _upload(self, order: fx.UploadResults) -> None:
+        task = self._state.tasks[order.key]
+        sandbox = self._sandboxes.path(order.agent_id, *task.process)
+        bytes_max = self._disk_limits.granted_to(task)
         login = self._access.find_login(order.plan.owner_directory)
         self._uploader.start(order, sandbox, account=login, bytes_max=bytes_max)
 

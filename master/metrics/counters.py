@@ -324,7 +324,8 @@ class MasterMetrics:
             if isinstance(command, UpdateTaskStatus | UpdateInstanceStatuses | MarkTaskGone):
                 self._count_terminal(outcome.reports)
             for _task, result in outcome.ranges:
-                self.tasks_ended.labels(TaskState.FINISHED.value).inc(len(result.runs[1:]))
+                successes = sum(run.has_succeeded for run in result.runs[1:])
+                self.tasks_ended.labels(TaskState.FINISHED.value).inc(successes)
 
     def _count_terminal(self, reports: Iterable[StatusUpdate]) -> None:
         for report in reports:

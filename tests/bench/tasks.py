@@ -18,6 +18,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from tests.bench import hyperqueue
@@ -104,10 +105,13 @@ class Round:
     ends: dict[str, int]
 
 
-def xargs_s(count: int, command: Sequence[str] = COMMAND) -> float:
+def xargs_s(count: int, command: Sequence[str] = COMMAND, directory: Path | None = None) -> float:
     numbers = "\n".join(map(str, range(count)))
     began_s = time.perf_counter()
-    subprocess.run(["xargs", "-P2", "-I{}", *command], input=numbers, text=True, check=True)
+    arguments = ["xargs", "-P2", "-I{}", *command]
+    subprocess.run(
+        arguments, input=numbers, text=True, check=True, cwd=directory, stdout=subprocess.DEVNULL
+    )
     return time.perf_counter() - began_s
 
 

@@ -39,6 +39,8 @@ def cluster() -> Iterator[JoinedCluster]:
     ):
         Path(name).chmod(0o755)
         cluster.agent_settings["resources"] = "cpus:2;mem:4096;disk:4096"
+        (cluster.directory / "store").mkdir()
+        cluster.agent_settings["result_stores"] = f"file://{cluster.directory}/store"
         cluster.set_up("init", "--cluster", "prod")
         for _ in range(2):
             cluster.set_up("join", cluster.token("agent"))
@@ -102,6 +104,41 @@ def test_failures_limits_and_kills_concern_only_their_own_instances(cluster: Joi
     assert (ends[333]["exit_code"], ends[333]["last_error_line"]) == (3, "bad 333")
     printed = cluster.run("logs", "mixed", "--partial", user="dev")
     assert all(printed.count(f"out {number}\n") == 1 for number in range(COUNT))
+
+
+@pytest.mark.parametrize("has_store", [False, True])
+def test_each_member_has_its_own_outputs(cluster: JoinedCluster, has_store: bool) -> None:
+    script = """
+    mkdir out; echo scratch > out/other
+    case {} in
+    *77) ;;
+    500) sleep 2; echo {} > out/{}.txt;;
+    *) echo {} > out/{}.txt;;
+    esac"""
+    name = f"outputs-{int(has_store)}"
+    store = f"file://{cluster.directory}/store" if has_store else "none"
+    fields = {"results": store, "retries": 0, "max_failed": COUNT}
+    ledger = submit(cluster, name, script, outputs=["left", "out/{}.txt"], **fields)
+    target = finish(cluster, name, ledger, code=1)
+    failed = set(range(77, COUNT, 100))
+    check_results(target, name, set(range(COUNT)) - failed)
+    for number in set(range(COUNT)) - failed:
+        assert [path.name for path in (target / f"{number}/out").iterdir()] == [f"{number}.txt"]
+    rows = json.loads(cluster.run("job", "attempts", name, "--json", user="dev"))
+    messages = {row["number"]: row["message"] for row in rows if row["is_failure"]}
+    assert messages.keys() == failed
+    assert "no file in its sandbox matches the output 'out/377.txt'" in messages[377]
+    assert {row["is_stored"] for row in rows} == {has_store}
+    stored = cluster.directory.glob(f"store/dev/{name}.*/*/0/left")
+    assert len(list(stored)) == COUNT * has_store
+
+
+def test_an_input_among_the_outputs_is_a_result_of_each_instance(cluster: JoinedCluster) -> None:
+    submit(cluster, "kept", count=60, outputs=["data/7"])
+    cluster.run("job", "wait", "kept", user="dev")
+    target = cluster.directory / "kept.results"
+    cluster.run("job", "fetch", "kept", str(target), user="dev")
+    assert [path.read_text() for path in target.glob("*/data/*")] == ["input7"] * 60
 
 
 def test_members_get_inputs_and_secrets_and_a_long_one_is_followed_and_killed(

@@ -20,7 +20,7 @@ PARTS = parse_parts(PAGE.read_text())
 
 
 def test_a_part_runs_the_printed_command_and_has_a_history_of_its_own(tmp_path: Path) -> None:
-    command = "python -m tests.bench.jobs --count 5"
+    command = "python -m tests.bench.arrays --count 5"
     [part] = parse_parts(f"```sh\n{command}  # array\n```")
     options = ["--dry-run", f"--file={ROOT}/Makefile"]
     recipe = subprocess.check_output([*part.command, *options], cwd=tmp_path, text=True)
@@ -31,7 +31,7 @@ def test_a_part_runs_the_printed_command_and_has_a_history_of_its_own(tmp_path: 
 
 def test_a_command_without_a_name_is_refused() -> None:
     with pytest.raises(ValueError, match="has no name"):
-        parse_parts("python -m tests.bench.jobs")
+        parse_parts("python -m tests.bench.arrays")
 
 
 def test_every_benchmark_can_be_selected_alone() -> None:

@@ -5,6 +5,7 @@ from typing import Final
 
 from trimast.link.values import LABELS, REPORTED_RESOURCES, Pairs
 from trimast.model.jobs.checkpoints import DIGEST_BYTES, RoundReport
+from trimast.model.jobs.results import Upload
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
@@ -14,7 +15,6 @@ from trimast.model.status_update import (
     UUID_BYTES,
     StatusReason,
     StatusUpdate,
-    Upload,
 )
 from trimast.model.strings import printable
 from trimast.net.grpc.message_map import Converter, MessageMap

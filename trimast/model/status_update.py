@@ -8,6 +8,7 @@ from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.ranges import RangeResult
+from trimast.model.jobs.results import Upload
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
@@ -82,15 +83,6 @@ class StatusReason(StrEnum):
     TASK_KILLED_DURING_LAUNCH = "task_killed_during_launch"
     TASK_UNAUTHORIZED = "task_unauthorized"
     TASK_UNKNOWN = "task_unknown"
-
-
-class Upload(StrEnum):
-    """What became of the upload of a task's results."""
-
-    NONE = "none"
-    """The job has no result store."""
-    STORED = "stored"
-    FAILED = "failed"
 
 
 class ExitStage(StrEnum):

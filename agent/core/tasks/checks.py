@@ -68,7 +68,7 @@ def apply_time_limit(state: AgentState, task: Task) -> list[AgentEffect]:
     if SLURM_SIGNAL not in dict(watch.environment):
         return []
     assert state.agent_id is not None
-    return [WriteTimeLimit(state.agent_id, task.key, task.fence, limit_ms)]
+    return [WriteTimeLimit(state.agent_id, *task.process, limit_ms)]
 
 
 def on_process_frozen(state: AgentState, event: ProcessFrozen) -> list[AgentEffect]:

@@ -10,9 +10,10 @@ from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.cuts import cut_range
 from trimast.agent.core.tasks.reports import finish_task, make_report, write_report
-from trimast.agent.core.tasks.task import Kill, Phase, Task
+from trimast.agent.core.tasks.task import Kill, Phase, RangeStage, Task
 from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model.ids import JOBS, ExecutorKey
+from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -71,6 +72,8 @@ def kill_task(
         return [fx.LimitUpload(task.key, task.fence, grace_ms)]
     if task.phase is Phase.RECOVERING:
         return []  # `terminate_started` handles the process once it is found.
+    if task.range_stage is RangeStage.CUT and task.metadata.results is not None:
+        return [fx.LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS)]
     if task.range_stage is not None:
         return cut_range(state, task)  # Another member may be running.
     effects: list[fx.AgentEffect] = []

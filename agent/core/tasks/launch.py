@@ -320,6 +320,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         owner=run.owner,
         framework_name="" if run.framework is None else run.framework.name[:NAME_CHARS_MAX],
         followers=tuple(follower.number for follower in run.followers),
+        follower_outputs=tuple(follower.outputs for follower in run.followers if run.results),
     )
     executor = info.executor
     if executor is not None and executor.kind is ExecutorKind.CUSTOM:

@@ -7,6 +7,7 @@ from the terminal report of the first member, so its own reports wait until that
 """
 
 import dataclasses
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -15,16 +16,16 @@ from trimast.agent.core.effects import AgentEffect, AssignSandbox, KillProcess
 from trimast.agent.core.records import ProcessSpawned, Record, TaskAccepted
 from trimast.agent.core.state import AgentState, SettlementWritten, Stamps
 from trimast.agent.core.tasks.checks import apply_time_limit, stop_watching
-from trimast.agent.core.tasks.cuts import cut_range
+from trimast.agent.core.tasks.cuts import cut_range, write_settlement
 from trimast.agent.core.tasks.exits import on_process_exited, on_process_vanished
 from trimast.agent.core.tasks.kill import terminate_started
 from trimast.agent.core.tasks.reports import finish_task, make_report, report_terminal, write_report
-from trimast.agent.core.tasks.task import Kill, RangeStage, Settlement, Task, UpdateStream
-from trimast.agent.core.write_ahead import write
+from trimast.agent.core.tasks.task import Exit, Kill, RangeStage, Settlement, Task, UpdateStream
+from trimast.agent.core.tasks.uploads import judge_upload
 from trimast.model.ids import JOBS, LaunchId, TaskKey
 from trimast.model.jobs.info import InstanceId, task_id_of
-from trimast.model.jobs.ranges import RUNNER_BYTES
-from trimast.model.status_update import RunSummary, StatusReason
+from trimast.model.jobs.ranges import RUNNER_BYTES, SUCCESS_MESSAGE, MemberRun
+from trimast.model.status_update import NO_SUMMARY, RunSummary, StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 ProcessEnd = ev.ProcessExited | ev.ProcessVanished
@@ -39,6 +40,7 @@ _ProcessEvent = (
     | ev.DiskWasFull
     | ev.OmittedFileRead
 )
+_SUCCESS: Final = Exit(TaskState.FINISHED, None, SUCCESS_MESSAGE, 0, None, None, NO_SUMMARY)
 
 
 def redirect_to_heir(state: AgentState, event: ev.AgentEvent) -> ev.AgentEvent:
@@ -87,19 +89,33 @@ def _without_runner(event: ev.ProcessExited, task: Task) -> ev.ProcessExited:
 
 
 def on_range_cut(state: AgentState, event: ev.RangeCut) -> list[AgentEffect]:
-    """Record a settlement. The spool is deleted afterwards, so an earlier one stays in force."""
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or not task.is_live:
         return []
-    settlement = task.metadata.settlement or event.settlement
+    settlement = _judge_uploads(task, event)
     heir = _find_heir(task, settlement)
     # On a full disk, the writes of any member may have failed.
-    is_in_doubt = task.full_disk is not None and task.metadata.settlement is None
-    if is_in_doubt or (heir != task.key and heir in state.tasks):
+    if task.full_disk is not None or (heir != task.key and heir in state.tasks):
         settlement = Settlement()
     task.metadata = replace(task.metadata, settlement=settlement)
-    record = TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata)
-    return [write(state, [record], [SettlementWritten(task.key, task.fence)])]
+    return write_settlement(state, task)
+
+
+def _judge_uploads(task: Task, event: ev.RangeCut) -> Settlement:
+    """Return the settlement with the outcome that each member would have had as a task."""
+    result = event.settlement.result
+    if result is None or not event.uploads:
+        return event.settlement
+    runs: list[MemberRun] = []
+    for run, upload in zip(result.runs, event.uploads, strict=True):
+        end = judge_upload(task, _SUCCESS, upload)
+        run = replace(run, upload=end.summary.upload)
+        if end.state is not TaskState.FINISHED:
+            # The masters decide whether a kill of the range applies to a member.
+            state = TaskState.FAILED if end.state is TaskState.FAILED else TaskState.LOST
+            run = replace(run, state=state, message=end.message, is_silent=False)
+        runs.append(run)
+    return replace(event.settlement, result=replace(result, runs=tuple(runs)))
 
 
 def on_settlement_written(
@@ -151,10 +167,14 @@ def _resolve(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list
 def _create_heir(state: AgentState, task: Task, key: TaskKey, settlement: Settlement) -> Task:
     """Add the task of a follower. The masters decide whether a kill of the range applies to it."""
     name = key.task_id.rpartition(".")[0]
+    assert settlement.result is not None
+    plans = task.metadata.list_plans()
     metadata = replace(
         task.metadata,
         name=name,
+        results=plans[len(settlement.result.runs)] if plans else None,
         followers=(),
+        follower_outputs=(),
         settlement=None,
         host_id=task.key.task_id,
         lead_ms=settlement.lead_ms,
@@ -205,7 +225,7 @@ def _report_success(
         stamps,
         task,
         TaskState.FINISHED,
-        message="Command exited with status 0",
+        message=SUCCESS_MESSAGE,
         exit_code=0,
         summary=summary,
     )

@@ -22,6 +22,7 @@ from trimast.model.backoff import exponential_delay_ms
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.results import Upload
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
@@ -34,7 +35,6 @@ from trimast.model.status_update import (
     StatusReason,
     StatusSource,
     StatusUpdate,
-    Upload,
 )
 from trimast.model.task_lifecycle import TaskState
 

@@ -191,7 +191,7 @@ class RangeStage(StrEnum):
     RECALLED = "recalled"
     """The range is cut as soon as its process is known."""
     CUT = "cut"
-    """The spool is being read, or the settlement is being written."""
+    """The spool is being read, its results are being stored, or the settlement is being written."""
     SETTLED = "settled"
 
 
@@ -237,6 +237,7 @@ class TaskMetadata(Value):
         is_further_node: True if its job has `nodes`, and another instance runs the command.
         owner, framework_name: The labels of its metrics, as they were in its order.
         followers: The numbers of the further members, if the task was started as a range.
+        follower_outputs: `Follower.outputs` of each, if the task has `results`.
         settlement: Set once that range has been cut.
         host_id: For the heir of a range, the task under whose id its process was started; or "".
         lead_ms, lead_cpu_ms: For an heir, the figures of that task's `Settlement`.
@@ -274,6 +275,16 @@ class TaskMetadata(Value):
     host_id: TaskId = TaskId("")
     lead_ms: int = 0
     lead_cpu_ms: int = 0
+    follower_outputs: tuple[tuple[str, ...], ...] = ()
+
+    def list_plans(self) -> tuple[ResultPlan, ...]:
+        """Return the `results` of each member of a range, or () if the job has none."""
+        if self.results is None:
+            return ()
+        followers = map(
+            self.results.for_follower, self.followers, self.follower_outputs, strict=True
+        )
+        return (self.results, *followers)
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -18,11 +18,12 @@ from trimast.agent.core.tasks.reports import (
     report_terminal,
     write_report,
 )
-from trimast.agent.core.tasks.task import Exit, Phase, Task
+from trimast.agent.core.tasks.task import Exit, Phase, RangeStage, Task
 from trimast.model.ids import JOBS
 from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
-from trimast.model.status_update import WAITING_TO_UPLOAD, ExitStage, StatusReason, Upload
+from trimast.model.jobs.results import Upload
+from trimast.model.status_update import WAITING_TO_UPLOAD, ExitStage, StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 HELD_ROUNDS: Final = 25
@@ -101,8 +102,9 @@ def on_checkpoint_taken(
 def on_upload_delayed(state: AgentState, event: UploadDelayed, stamps: Stamps) -> list[AgentEffect]:
     """Report why a task that has exited still counts as running."""
     task = state.tasks[event.key]
-    assert (task.fence, task.phase) == (event.fence, Phase.UPLOADING)
-    if task.state is TaskState.KILLING:
+    assert task.fence == event.fence
+    assert task.phase is Phase.UPLOADING or task.range_stage is RangeStage.CUT
+    if task.state is TaskState.KILLING or not task.is_live:
         return []
     message = f"{WAITING_TO_UPLOAD}: {event.reason}"
     report = make_report(
@@ -114,9 +116,15 @@ def on_upload_delayed(state: AgentState, event: UploadDelayed, stamps: Stamps) -
 def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> list[AgentEffect]:
     task = state.tasks[event.key]
     end = task.exit
-    plan = task.metadata.results
     assert (task.fence, task.phase) == (event.fence, Phase.UPLOADING)
     assert end is not None
+    task.exit = None
+    return report_with_checkpoint(state, stamps, task, judge_upload(task, end, event))
+
+
+def judge_upload(task: Task, end: Exit, event: UploadEnded) -> Exit:
+    """Return the exit of a task, or of a member of its range, after the upload of its results."""
+    plan = task.metadata.results
     assert plan is not None
     has_succeeded = end.state is TaskState.FINISHED
     missing = () if task.metadata.is_further_node else event.missing
@@ -148,8 +156,7 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
                 end = replace(end, state=TaskState.KILLED, reason=None)
             else:
                 end = replace(end, state=TaskState.LOST, reason=StatusReason.AGENT_RESTARTED)
-    task.exit = None
-    return report_with_checkpoint(state, stamps, task, end)
+    return end
 
 
 def _report(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:

@@ -111,6 +111,7 @@ def _sort_reports(
                 update = replace(update, message=update.message[:MESSAGE_CHARS_MAX])
             if update.state is TaskState.FAILED:
                 update = _fit_texts(state.registry.jobs, update)
+            update = _fit_texts_of_members(state.registry.jobs, update)
             newest[update.task_id, update.fence] = update
             committed.append(update.uuid)
         else:
@@ -133,6 +134,19 @@ def _fit_texts(jobs: JobsState, update: StatusUpdate) -> StatusUpdate:
     return replace(update, summary=replace(update.summary, last_error_line=line))
 
 
+def _fit_texts_of_members(jobs: JobsState, update: StatusUpdate) -> StatusUpdate:
+    """Do what `_fit_texts` does for the members of a range that have failed."""
+    result = update.range_result
+    if result is None or not any(run.message for run in result.runs):
+        return update
+    texts = jobs.attempts.texts.get(InstanceId.parse(update.task_id).job, {})
+    messages = {run.message: run.message[:MESSAGE_CHARS_MAX] for run in result.runs}
+    if len(texts) + len(messages) > EXACT_TEXTS_MAX:
+        messages = {exact: mask_varying_parts(text) for exact, text in messages.items()}
+    runs = tuple(replace(run, message=messages[run.message]) for run in result.runs)
+    return replace(update, range_result=replace(result, runs=runs))
+
+
 def on_instance_reports_decided(
     state: JobScheduler, command: UpdateInstanceStatuses, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
@@ -143,7 +157,8 @@ def on_instance_reports_decided(
         state.ledger.release(agent_id, holder, freed)
     freed_agents = [agent_id for agent_id, _, _ in event.outcome.freed_on]
     state.offer_soon(set(freed_agents), now_ms)
-    ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
+    updates = (*command.updates, *event.outcome.reports)
+    ids = {task_id: InstanceId.parse(task_id) for task_id in {update.task_id for update in updates}}
     names = sorted({instance_id.job for instance_id in ids.values()})
     for update in event.outcome.reports:
         _record_result(state, state.rollouts, ids[update.task_id], update, now_ms)

@@ -34,7 +34,7 @@ def can_run_in_ranges(job: JobInfo) -> bool:
         return False
     if job.port_count or run.claims or template.resources.scalar_milli("gpus"):
         return False
-    if run.checkpoint or run.outputs or run.store or run.calls or run.traits.is_for_slurm:
+    if run.checkpoint or run.calls or run.traits.is_for_slurm:
         return False
     if template.container or template.check or template.health_check or "{" in run.cwd:
         return False

@@ -160,18 +160,22 @@ def _describe_followers(job: JobInfo, task: TaskRecord) -> Iterator[Follower]:
 
     first = find_command(task.instance_id.number)
     first_variables = dict(first.environment)
+    first_outputs = outputs_of(job, task.instance_id.number)
     room = FOLLOWER_CHARS_MAX
     for number in task.open_range.followers:
         command = find_command(number)
         variables = dict(command.environment)
         changed = tuple(pair for pair in variables.items() if pair not in first_variables.items())
+        outputs = job.run.outputs and outputs_of(job, number)
         follower = Follower(
             number,
             command=None if command.value == first.value else command.value,
             arguments=() if command.arguments == first.arguments else command.arguments,
             environment=changed,
+            outputs=() if outputs == first_outputs else outputs,
         )
-        room -= len(follower.command or "") + sum(len(text) + 4 for text in follower.arguments)
+        room -= len(follower.command or "")
+        room -= sum(len(text) + 4 for text in (*follower.arguments, *follower.outputs))
         room -= sum(len(name) + len(value) for name, value in changed)
         has_same_names = variables.keys() == first_variables.keys()
         if room < 0 or not has_same_names or number in task.open_range.withdrawn:

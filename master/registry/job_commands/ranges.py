@@ -7,7 +7,8 @@ Without one, any follower may have started, so each needs a new attempt.
 """
 
 from collections.abc import Collection, Iterable
-from typing import Final
+from itertools import pairwise
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,17 +21,31 @@ from trimast.master.registry.results.needs import is_copied
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JOBS, TaskKey
 from trimast.model.jobs.info import InstanceId, task_id_of
-from trimast.model.jobs.ranges import MemberRun, OpenRange, RangeResult
+from trimast.model.jobs.ranges import SUCCESS_MESSAGE, MemberRun, OpenRange, RangeResult
+from trimast.model.jobs.results import Upload
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-SUCCESS_MESSAGE: Final = "Command exited with status 0"
 _INHERITED_STOPS: Final = {StopReason.PREEMPTED, StopReason.DRAINED, StopReason.UPDATED}
 """The stops that concern the resources or the version of a task, and not one instance."""
+_STATES_OF_MEMBERS: Final = {TaskState.FINISHED, TaskState.FAILED, TaskState.LOST}
 _REASONS_WITHOUT_START: Final = {
     StatusReason.CONTAINER_LAUNCH_FAILED,
     StatusReason.TASK_KILLED_DURING_LAUNCH,
 }
+
+
+class Settled(NamedTuple):
+    """The followers of a range that have become open instances.
+
+    Attributes:
+        heir: The new task of the one that still has the sandbox, or None.
+        failures: Those that have ended without success, and whose attempts must be finished. Their
+            tasks are not in the registry.
+    """
+
+    heir: TaskRecord | None
+    failures: tuple[tuple[TaskRecord, MemberRun], ...] = ()
 
 
 def claim_followers(
@@ -97,24 +112,31 @@ def find_result(task: TaskRecord, update: StatusUpdate) -> RangeResult | None:
     done = len(result.runs)
     if done > len(members) or (done and update.state is not TaskState.FINISHED):
         return None
+    if not all(run.state in _STATES_OF_MEMBERS for run in result.runs):
+        return None
     if result.heir is not None and members[done : done + 1] != (result.heir,):
         return None
     return result
 
 
-def describe_first(update: StatusUpdate, result: RangeResult) -> StatusUpdate:
-    """Return the update with the figures of the first member, instead of those of all."""
-    if not result.runs:
+def describe_member(update: StatusUpdate, run: MemberRun) -> StatusUpdate:
+    """Return the update of a range with the outcome and the figures of one member."""
+    summary = RunSummary(
+        run.run_ms, run.peak_memory_bytes, run.cpu_ms, upload=run.upload, is_silent=run.is_silent
+    )
+    update = replace(update, timestamp_ms=run.ended_at_ms, summary=summary)
+    if run.has_succeeded:
         return update
-    run = result.runs[0]
-    summary = RunSummary(run.run_ms, run.peak_memory_bytes, run.cpu_ms, is_silent=run.is_silent)
-    return replace(update, timestamp_ms=run.ended_at_ms, summary=summary)
+    reason = StatusReason.AGENT_RESTARTED
+    if run.state is TaskState.FAILED:
+        reason = StatusReason.COMMAND_EXECUTOR_FAILED
+    return replace(update, state=run.state, reason=reason, message=run.message)
 
 
 def settle_range(
     state: RegistryState, task: TaskRecord, result: RangeResult, at_ms: int
-) -> TaskRecord | None:
-    """Record the result of a range whose claim has just ended. Return the new task of its heir.
+) -> Settled:
+    """Record the result of a range whose claim has just ended.
 
     The first member is left to the caller. It is still open, so the job cannot finish here.
     """
@@ -122,28 +144,35 @@ def settle_range(
     assert open_range is not None
     heir = _add_heir(state, task, result, at_ms)
     if open_range.is_given_up:
-        return heir
+        return Settled(heir)
     name = task.instance_id.job
     job = state.jobs.records[name]
     started = list(open_range.followers[: max(0, len(result.runs) - 1)])
     needs_no_holder = is_copied(state, job)
-    for number, run in zip(started, result.runs[1:], strict=True):
+    failures: list[tuple[TaskRecord, MemberRun]] = []
+    for number, (before, run) in zip(started, pairwise(result.runs), strict=True):
+        if not run.has_succeeded:
+            follower = _describe_follower(task, number, _bound_end_ms(task, before, at_ms))
+            _open_instance(state, job, task, number)
+            failures.append((follower, run))
+            continue
         record = _describe_success(task, number, run, at_ms)
-        if run.is_silent and needs_no_holder:
+        if run.is_silent and needs_no_holder and not record.is_stored:
             record = replace(record, changed_holders=())
         state.jobs.attempts.add(name, record)
         if job.input_changes:
             changes = (change.with_success(number, task.fence) for change in job.input_changes)
             job = replace(job, input_changes=tuple(changes))
-    job = replace(job, done=job.done + len(started))
+    job = replace(job, done=job.done + len(started) - len(failures))
     if heir is not None:
         started.append(heir.instance_id.number)
-        heir = _open_heir(state, job, task, heir)
+        if _open_instance(state, job, task, heir.instance_id.number).stopping is not None:
+            heir = stop_task(state, heir.info.task_id)
     job = replace(job, again=job.again & ~bits_of(started))
     for number in sorted(set(open_range.withdrawn).difference(started)):
         job = job.withdrawing(number)
     state.jobs.put(job, at_ms)
-    return heir
+    return Settled(heir, tuple(failures))
 
 
 def _describe_success(task: TaskRecord, number: int, run: MemberRun, at_ms: int) -> Attempt:
@@ -158,6 +187,7 @@ def _describe_success(task: TaskRecord, number: int, run: MemberRun, at_ms: int)
         peak_memory_bytes=run.peak_memory_bytes,
         cpu_ms=run.cpu_ms,
         message=SUCCESS_MESSAGE,
+        is_stored=run.upload is Upload.STORED,
     )
 
 
@@ -172,32 +202,34 @@ def _add_heir(
     if result.heir is None or not result.runs:
         return None
     assert task.open_range is not None
-    instance_id = InstanceId(task.instance_id.job, result.heir, task.instance_id.attempt)
-    task_id = task_id_of(instance_id.job, instance_id.number, instance_id.attempt)
-    if TaskKey(JOBS, task_id) in state.tasks:
+    heir = _describe_follower(task, result.heir, _bound_end_ms(task, result.runs[-1], at_ms))
+    if heir.key in state.tasks:
         assert task.open_range.is_given_up  # A later job has the name, and the attempt number.
         return None
-    heir = TaskRecord(
+    state.add_task(heir)
+    return heir
+
+
+def _describe_follower(task: TaskRecord, number: int, launched_at_ms: int) -> TaskRecord:
+    assert task.open_range is not None
+    instance_id = InstanceId(task.instance_id.job, number, task.instance_id.attempt)
+    task_id = task_id_of(instance_id.job, instance_id.number, instance_id.attempt)
+    return TaskRecord(
         JOBS,
         replace(task.info, task_id=task_id, name=f"{instance_id.job}.{instance_id.number}"),
         fence=task.fence,
-        launched_at_ms=_bound_end_ms(task, result.runs[-1], at_ms),
+        launched_at_ms=launched_at_ms,
         launch_skew_ms=task.launch_skew_ms,
         kill=task.kill if task.open_range.is_given_up else None,
         role=task.role,
         job_instance=instance_id,
         has_shared_mounts=task.has_shared_mounts,
     )
-    state.add_task(heir)
-    return heir
 
 
-def _open_heir(
-    state: RegistryState, job: JobRecord, task: TaskRecord, heir: TaskRecord
-) -> TaskRecord:
-    """Open the instance of an heir, and return its task. A stop of the range may apply to it."""
+def _open_instance(state: RegistryState, job: JobRecord, task: TaskRecord, number: int) -> Instance:
+    """Open the instance of a follower that has started. A stop of the range may apply to it."""
     assert task.open_range is not None
-    number = heir.instance_id.number
     first = state.jobs.instances[job.info.name][task.instance_id.number]
     stopping: StopReason | None = None
     if number in task.open_range.withdrawn:
@@ -210,6 +242,4 @@ def _open_heir(
         stopping = StopReason.RESTARTED
     instance = Instance(first.attempt, stopping=stopping, version=first.version)
     state.jobs.set_instance(job.info.name, number, instance)
-    if stopping is None:
-        return heir
-    return stop_task(state, heir.info.task_id)
+    return instance

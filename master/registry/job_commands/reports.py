@@ -10,7 +10,7 @@ from trimast.master.registry.checkpoints.resumption import record_end
 from trimast.master.registry.command import Commit
 from trimast.master.registry.job_commands.adoption import defer_kill
 from trimast.master.registry.job_commands.ranges import (
-    describe_first,
+    describe_member,
     find_result,
     give_up_followers,
     settle_range,
@@ -114,17 +114,18 @@ class UpdateInstanceStatuses(JobCommand):
         is_image_rejected = not has_right_image and update.state is TaskState.FINISHED
         if is_image_rejected:
             update = replace(update, state=TaskState.FAILED, exit_code=None, message=TAG_MOVED)
-        changes.taken.append(update)
+        own_update = update
+        if result is not None and result.runs:
+            own_update = describe_member(update, result.runs[0])
+        changes.taken.append(own_update)
         record_health(state, task, update)
         note_written(state, task, update.state)
         if self.expects_copies and _leaves_files(state, update, result):
             _await_copies(state, task, commit.at_ms)
         if update.state.is_terminal:
             _drop_task(state, task, update, result, commit.at_ms, changes)
-            if result is not None:
-                update = describe_first(update, result)
             changes.stopped += _finish_attempt(
-                state, task, update, commit.at_ms, is_image_rejected=is_image_rejected
+                state, task, own_update, commit.at_ms, is_image_rejected=is_image_rejected
             )
             return
         state.jobs.begin(task.instance_id)
@@ -151,8 +152,10 @@ class UpdateInstanceStatuses(JobCommand):
     @property
     def weight(self) -> int:
         results = filter(None, (update.range_result for update in self.updates))
-        members = sum(len(result.runs) for result in results)
-        return weight_of(len(self.updates) + members // _MEMBERS_PER_REPORT)
+        runs = [run for result in results for run in result.runs]
+        successes = sum(run.has_succeeded for run in runs)
+        reports = len(self.updates) + len(runs) - successes
+        return weight_of(reports + successes // _MEMBERS_PER_REPORT)
 
     @property
     def since(self) -> int:
@@ -175,8 +178,12 @@ def _drop_task(
     released = state.drop_task(task, update)
     heir = None
     if result is not None:
-        heir = settle_range(state, task, result, at_ms)
+        heir, failures = settle_range(state, task, result, at_ms)
         changes.ranges.append((task, result))
+        for follower, run in failures:
+            failure = describe_member(replace(update, task_id=follower.info.task_id), run)
+            changes.taken.append(failure)
+            changes.stopped += _finish_attempt(state, follower, failure, at_ms)
     if heir is not None:
         changes.heirs.append(heir)
         if heir.kill is not None:

@@ -8,8 +8,9 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import TaskId
+from trimast.model.jobs.results import Upload
 from trimast.model.releases import FeatureGate
-from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, Upload
+from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 MESSAGE_CHARS_MAX: Final = 500

@@ -194,11 +194,17 @@ class StatusUpdate(_message.Message):
         CPU_MS_FIELD_NUMBER: _builtins.int
         PEAK_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
         IS_SILENT_FIELD_NUMBER: _builtins.int
+        UPLOAD_FIELD_NUMBER: _builtins.int
+        STATE_FIELD_NUMBER: _builtins.int
+        MESSAGE_FIELD_NUMBER: _builtins.int
         ended_at_ms: _builtins.int
         run_ms: _builtins.int
         cpu_ms: _builtins.int
         peak_memory_bytes: _builtins.int
         is_silent: _builtins.bool
+        upload: _builtins.str
+        state: _builtins.str
+        message: _builtins.str
         def __init__(
             self,
             *,
@@ -207,10 +213,13 @@ class StatusUpdate(_message.Message):
             cpu_ms: _builtins.int = ...,
             peak_memory_bytes: _builtins.int = ...,
             is_silent: _builtins.bool = ...,
+            upload: _builtins.str = ...,
+            state: _builtins.str = ...,
+            message: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_ms", b"cpu_ms", "ended_at_ms", b"ended_at_ms", "is_silent", b"is_silent", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_ms", b"cpu_ms", "ended_at_ms", b"ended_at_ms", "is_silent", b"is_silent", "message", b"message", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "state", b"state", "upload", b"upload"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -221,8 +230,10 @@ class StatusUpdate(_message.Message):
         RUNS_FIELD_NUMBER: _builtins.int
         HEIR_FIELD_NUMBER: _builtins.int
         BUSY_MILLI_FIELD_NUMBER: _builtins.int
+        UPLOAD_MS_FIELD_NUMBER: _builtins.int
         heir: _builtins.int
         busy_milli: _builtins.int
+        upload_ms: _builtins.int
         @_builtins.property
         def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatusUpdate.MemberRun]: ...
         def __init__(
@@ -231,10 +242,11 @@ class StatusUpdate(_message.Message):
             runs: _abc.Iterable[Global___StatusUpdate.MemberRun] | None = ...,
             heir: _builtins.int | None = ...,
             busy_milli: _builtins.int = ...,
+            upload_ms: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["_heir", b"_heir", "heir", b"heir"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["_heir", b"_heir", "busy_milli", b"busy_milli", "heir", b"heir", "runs", b"runs"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["_heir", b"_heir", "busy_milli", b"busy_milli", "heir", b"heir", "runs", b"runs", "upload_ms", b"upload_ms"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         _WhichOneofReturnType__heir: _TypeAlias = _typing.Literal["heir"]  # noqa: Y015
         _WhichOneofArgType__heir: _TypeAlias = _typing.Literal["_heir", b"_heir"]  # noqa: Y015

@@ -16,19 +16,21 @@ from functools import partial
 from itertools import product
 from typing import Final
 
+from tests.bench.arrays import job_s
 from tests.bench.build_cluster import BuildCluster, CpuMeter, cluster_of
 from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.processes import rss_mib
-from tests.bench.short_tasks import job_s
 from tests.bench.spread import Median
 from tests.harness.conditions import eventually
 from trimast.jobs import Job, ResultsMissing
 
 ARRAY: Final = """
-import json, sys
-from tests.bench.short_tasks import job_s
+import json, sys, time
+from trimast.jobs import submit
 count = int(sys.argv[2])
-print(json.dumps({"rate": count / job_s(["echo", "{}"], count, name=sys.argv[1], cpus=0.1)}))
+began_s = time.perf_counter()
+submit(["echo", "{}"], count=count, name=sys.argv[1], cpus=0.1, files=[]).wait()
+print(json.dumps({"rate": count / (time.perf_counter() - began_s)}))
 """
 RUNS_PER_ROUND: Final = 5
 INSTANCES_PER_JOB: Final = 10_000

@@ -11,9 +11,10 @@ from trimast.model.attributes import Attribute
 from trimast.model.checks import CheckResult, ProbeKind
 from trimast.model.ids import ExecutorId, JobName
 from trimast.model.jobs.checkpoints import CheckpointHolder, CheckpointId, CheckpointSource
+from trimast.model.jobs.results import Upload
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
-from trimast.model.status_update import CallCounts, RunSummary, StatusReason, Upload
+from trimast.model.status_update import CallCounts, RunSummary, StatusReason
 
 _RESOURCES: Final = resources_from_text("cpus:1;mem:64;ports:[1000-1010];zones:{a,b}")
 FULL_HELLO: Final = Hello(

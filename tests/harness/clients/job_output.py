@@ -21,7 +21,8 @@ from trimast.jobs import ClusterError, Job, JobFailed
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.status_update import RunSummary, Upload
+from trimast.model.jobs.results import Upload
+from trimast.model.status_update import RunSummary
 from trimast.model.task_lifecycle import TaskState
 
 JOB, NAME = Job("job"), JobName("job")

@@ -54,9 +54,10 @@ from trimast.model.agent_link import (
 from trimast.model.ids import JOBS, JobName, TaskId
 from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.results import Upload
 from trimast.model.jobs.uses import ServiceUse
 from trimast.model.resources import Resources
-from trimast.model.status_update import RunSummary, StatusUpdate, Upload
+from trimast.model.status_update import RunSummary, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 

@@ -21,7 +21,8 @@ from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunk
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId, ManifestWritten, WriteManifest
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.status_update import RunSummary, Upload
+from trimast.model.jobs.results import Upload
+from trimast.model.status_update import RunSummary
 from trimast.model.task_lifecycle import TaskState
 
 

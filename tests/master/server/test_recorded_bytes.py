@@ -139,14 +139,14 @@ from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
 from trimast.model.jobs.ranges import Follower
-from trimast.model.jobs.results import Holder
+from trimast.model.jobs.results import Holder, Upload
 from trimast.model.jobs.rules import Bounds, JobRules
 from trimast.model.jobs.uses import ServiceUse
 from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
 from trimast.model.releases import COMMAND_VERSION
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
-from trimast.model.status_update import RunSummary, Upload
+from trimast.model.status_update import RunSummary
 from trimast.model.task import DiscoveryInfo, ExecutorInfo, ExecutorKind, NamedPort, Visibility
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import DAY_MS

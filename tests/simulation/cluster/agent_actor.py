@@ -18,7 +18,9 @@ from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
 from trimast.model.agent_link import AgentMessage, CheckpointCopied, Hello, LinkId, ResultsCopied
 from trimast.model.attributes import Attribute
 from trimast.model.checks import CheckResult
+from trimast.model.ids import JOBS, TaskKey
 from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
+from trimast.model.jobs.info import InstanceId, task_id_of
 from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
 
@@ -240,7 +242,20 @@ class AgentActor:
 
     def _cut(self, order: fx.CutRange) -> None:
         settlement = self.processes.runners[order.key, order.fence].cut()
-        self._feed_later(ev.RangeCut(order.key, order.fence, settlement))
+        uploads = []
+        for plan in order.plans[: len(settlement.result.runs)]:
+            is_failing = self.world.now_ms < self.store_fails_until_ms
+            error = "the store is full" if is_failing and self.world.random.random() < 0.3 else ""
+            uploads.append(ev.UploadEnded(order.key, order.fence, error))
+            if not error:
+                job = InstanceId.parse(order.key.task_id).job
+                task_id = task_id_of(job, *map(int, plan.prefix.split("/")[-2:]))
+                self.uploaded.add((TaskKey(JOBS, task_id), order.fence))
+        event = ev.RangeCut(order.key, order.fence, settlement, tuple(uploads))
+        delay_ms = self.world.random.randint(
+            0, self.world.random.choice(UPLOAD_MS) if uploads else 0
+        )
+        self._later_in_this_life(delay_ms, partial(self._feed, event))
 
     def _probe(self, order: fx.RunProbe) -> None:
         """Pass every check, except for the command `false`."""

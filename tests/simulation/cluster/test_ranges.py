@@ -22,11 +22,13 @@ COUNT = 1_000
 @dataclass(slots=True)
 class RangeStory(JobStory):
     lost_after: str = "1s"
+    results: str = "none"
 
     def begin(self) -> None:
         Story.begin(self)
         for agent in self.agents:
             agent.processes.measures_runs = True
+            agent.store_fails_until_ms = self.world.now_ms + 10_000
             agent.processes.exit_code_of = self._choose_exit_code
             agent.processes.most_ms_of = self._choose_most_ms
         self._ask()
@@ -51,7 +53,7 @@ class RangeStory(JobStory):
         job = self.masters.registry_log.state.jobs.records.get(JOB)
         if job is None:
             fields = {"name": JOB, "command": "x", "count": COUNT, "cpus": 0.5, "memory": 10}
-            fields |= {"retries": "always", "lost_after": self.lost_after}
+            fields |= {"retries": "always", "lost_after": self.lost_after, "results": self.results}
             self._request(SubmitJob(job_from_fields(fields)))
         elif job.held:
             self._request(ControlJob(JOB, JobAction.RELEASE))
@@ -61,10 +63,14 @@ class RangeStory(JobStory):
             self.world.after(ASK_AGAIN_MS, self._ask)
 
 
-@pytest.mark.parametrize("lost_after", ["1s", "never"])
+@pytest.mark.parametrize(
+    ("lost_after", "results"), [("1s", "none"), ("never", "none"), ("1s", "s3://bucket")]
+)
 @pytest.mark.parametrize("seed", with_long(range(24), short=2))
-def test_every_instance_has_the_result_of_one_of_its_attempts(seed: int, lost_after: str) -> None:
-    story = RangeStory(seed, lost_after=lost_after)
+def test_every_instance_has_the_result_of_one_of_its_attempts(
+    seed: int, lost_after: str, results: str
+) -> None:
+    story = RangeStory(seed, lost_after=lost_after, results=results)
     story.tell()
     starts = Counter[TaskKey]()
     exit_codes: dict[TaskKey, int | None] = {}
@@ -78,8 +84,10 @@ def test_every_instance_has_the_result_of_one_of_its_attempts(seed: int, lost_af
     assert any(agent.processes.runners for agent in story.agents)
     assert (jobs.records[JOB].done, jobs.claimed, jobs.ranges) == (COUNT, {}, {})
     assert max(starts.values()) == 1
+    stored = {key for agent in story.agents for key, _ in agent.uploaded}
     for number in range(COUNT):
         record = jobs.attempts.latest(JOB, number)
         assert record is not None
         key = TaskKey(JOBS, task_id_of(JOB, number, record.attempt))
         assert (starts[key], exit_codes[key]) == (1, 0)
+        assert record.is_stored == (key in stored) == (results != "none")

@@ -24,7 +24,8 @@ from trimast.master.registry.jobs.attempts import (
 )
 from trimast.master.views.jobs.rows import job_row
 from trimast.model.ids import AgentId, TaskId
-from trimast.model.status_update import RunSummary, Upload
+from trimast.model.jobs.results import Upload
+from trimast.model.status_update import RunSummary
 from trimast.model.task_lifecycle import TaskState
 
 NOTE = "the disk may have been full while 1 successful instance ran"

@@ -17,6 +17,7 @@ from trimast.model.agent import HeldTask, HeldVolume
 from trimast.model.attributes import Attribute
 from trimast.model.ids import ExecutorId, JobName
 from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
+from trimast.model.jobs.results import Upload
 from trimast.model.jobs.uses import ServiceUse
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.status_update import (
@@ -25,7 +26,6 @@ from trimast.model.status_update import (
     TIMESTAMP_MS_MAX,
     CallCounts,
     RunSummary,
-    Upload,
 )
 from trimast.net.grpc.messages import RESOURCES_MAX, BadMessage
 from trimast.protos.trimast.v1.agent_link_pb2 import AgentMessage

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from fnmatch import fnmatchcase
+from itertools import takewhile
 from typing import Final
 
 BOTH_STREAMS: Final = "std???"
@@ -31,6 +32,11 @@ def matches_output(path: str, pattern: str) -> bool:
 
 def has_wildcard(pattern: str) -> bool:
     return any(character in pattern for character in "*?[")
+
+
+def find_literal_prefix(pattern: str) -> str:
+    """Return the text with which every match of a pattern begins."""
+    return "".join(takewhile(lambda character: not has_wildcard(character), pattern))
 
 
 def is_within_outputs(pattern: str, outputs: Collection[str]) -> bool:

@@ -6,7 +6,10 @@ clusters may share a store, so a job's directory also has the log index and time
 
 import re
 from collections.abc import Sequence
+from enum import StrEnum
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from trimast.model.strings import pluralize
 from trimast.model.value import Value
@@ -23,6 +26,15 @@ _URL: Final = re.compile(
     rf"(file://|({'|'.join(BUCKET_SCHEMES)})://[A-Za-z0-9][\w.-]*)(/[^/?#%\x00-\x1f\x7f]+)*"
 )
 _JOB_DIRECTORY: Final = re.compile(r"[^.]+\.\d+\.\d{13,}", re.ASCII)
+
+
+class Upload(StrEnum):
+    """What became of the upload of a task's results."""
+
+    NONE = "none"
+    """The job has no result store."""
+    STORED = "stored"
+    FAILED = "failed"
 
 
 class ResultPlan(Value):
@@ -46,6 +58,14 @@ class ResultPlan(Value):
     def owner_directory(self) -> str:
         """The directory of the job's owner in the store."""
         return self.prefix.partition("/")[0]
+
+    def for_follower(self, number: int, outputs: tuple[str, ...]) -> ResultPlan:
+        """Return the plan of another member of a range; see `Follower` for the arguments."""
+        prefix = self.prefix
+        if prefix:
+            job_directory, _, attempt = prefix.rsplit("/", 2)
+            prefix = attempt_prefix(job_directory, number, int(attempt))
+        return replace(self, outputs=outputs or self.outputs, prefix=prefix)
 
 
 class Holder(Value):

@@ -29,7 +29,7 @@ class Pace(Struct):
         proven: The agents on which an instance has succeeded.
         awaited: The successes outside of ranges that are missing before ranges are tried.
         fastest_ms: The shortest of those successes, or None.
-        each_ms: The average time that a member takes, or None before the first range.
+        each_ms: The average time for a member and its upload, or None before the first range.
         busy: The average share of its time in which a range wants a CPU, or None.
         yielded: The average number of members that succeed before a range ends early.
     """
@@ -59,9 +59,10 @@ class Pace(Struct):
         runs = result.runs
         if runs:
             span_ms = runs[-1].ended_at_ms - runs[0].ended_at_ms + runs[0].run_ms
-            self.each_ms = _average(self.each_ms, max(1, span_ms) / len(runs))
+            self.each_ms = _average(self.each_ms, max(1, span_ms + result.upload_ms) / len(runs))
             self.busy = _average(self.busy, min(max(result.busy_milli, 1), 1000) / 1000)
-        yielded = _GOOD_YIELD if len(runs) == members else min(len(runs), _GOOD_YIELD)
+        successes = sum(run.has_succeeded for run in runs)
+        yielded = _GOOD_YIELD if successes == members else min(successes, _GOOD_YIELD)
         self.yielded = _average(self.yielded, yielded)
         if self.yielded < MEMBERS_MIN:
             self.awaited = PAUSE_SUCCESSES << self.pauses

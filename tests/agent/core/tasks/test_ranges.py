@@ -12,19 +12,22 @@ from trimast.agent.core.tasks.task import Settlement
 from trimast.model.agent_link import KillTask, ReportsTaken, StatusReports
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.ranges import RUNNER_BYTES, Follower, MemberRun, RangeResult
+from trimast.model.jobs.results import ResultPlan
 from trimast.model.status_update import RunSummary
 from trimast.model.task_lifecycle import TaskState
 
 FIRST = TaskKey(JOBS, TaskId("job.0.0"))
 HEIR = TaskKey(JOBS, TaskId("job.1.0"))
 WITH_HEIR = Settlement(RangeResult((MemberRun(1, 5),), heir=1), lead_ms=400)
+PLAN = ResultPlan(("0.txt",), "s3://bucket", "ann/job.1.2/0/0")
 
 
-def agent_with_range() -> Agent:
+def agent_with_range(results: ResultPlan | None = None) -> Agent:
     agent = one.welcomed_agent()
     [run] = one.run_order(FIRST).tasks
     task = replace(run.task, max_completion_ms=5_000)
-    said(agent, ev.RunTasks((replace(run, task=task, followers=(Follower(1), Follower(2))),)))
+    followers = (Follower(1, outputs=("1.txt",)), Follower(2))
+    said(agent, ev.RunTasks((replace(run, task=task, results=results, followers=followers),)))
     on_disk(agent)
     feed(agent, one.started(FIRST))
     return agent
@@ -100,3 +103,22 @@ def test_a_spool_is_not_believed_after_a_reboot() -> None:
         TaskState.LOST,
         None,
     )
+
+
+def test_an_heir_stores_its_own_outputs_in_its_own_directory() -> None:
+    agent = agent_with_range(PLAN)
+    [order] = of_type(feed(agent, ev.ProcessExited(FIRST, 7, 0, None)), fx.CutRange)
+    assert [plan.outputs for plan in order.plans] == [("0.txt",), ("1.txt",), ("0.txt",)]
+    [upload] = of_type(settle(agent), fx.UploadResults)
+    assert (upload.key, upload.plan) == (HEIR, order.plans[1])
+    assert upload.plan.prefix == "ann/job.1.2/1/0"
+
+
+def test_a_store_that_hangs_is_named_and_delays_a_kill_only_for_a_while() -> None:
+    agent = agent_with_range(PLAN)
+    feed(agent, ev.DeadlinePassed(), ev.UploadDelayed(FIRST, 7, "it hangs"), now_ms=2_000)
+    assert last_report(agent, FIRST).message.endswith("it hangs")
+    assert of_type(said(agent, ev.KillTasks((KillTask(*FIRST, grace_ms=0),))), fx.LimitUpload)
+    feed(agent, ev.RangeCut(FIRST, 7, WITH_HEIR, (ev.UploadEnded(FIRST, 7, "it was stopped"),)))
+    on_disk(agent)
+    assert last_report(agent, FIRST).range_result.runs[0].state is TaskState.LOST

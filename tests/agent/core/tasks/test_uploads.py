@@ -34,8 +34,8 @@ from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
-from trimast.model.jobs.results import ResultPlan
-from trimast.model.status_update import EXITED, ExitStage, Upload
+from trimast.model.jobs.results import ResultPlan, Upload
+from trimast.model.status_update import EXITED, ExitStage
 from trimast.model.task_lifecycle import TaskState
 
 KEY = TaskKey(JOBS, TaskId("j.0.0"))

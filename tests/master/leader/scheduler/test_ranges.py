@@ -40,7 +40,7 @@ def test_long_instances_get_no_ranges() -> None:
 
 @pytest.mark.parametrize(
     "fields",
-    [{"at_most_once": True}, {"outputs": ["a"]}, {"checkpoint": "c"}, {"time_limit": "1s"}],
+    [{"at_most_once": True}, {"checkpoint": "c"}, {"time_limit": "1s"}],
 )
 def test_some_jobs_get_no_ranges(fields: dict[str, object]) -> None:
     assert [order.followers for order in after_first_wave(10, **fields)[1]] == [()] * 4

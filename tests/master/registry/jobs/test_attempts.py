@@ -21,7 +21,8 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.views.jobs.attempts import attempt_rows
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import EARLIER_MAX
-from trimast.model.status_update import RunSummary, StatusReason, Upload
+from trimast.model.jobs.results import Upload
+from trimast.model.status_update import RunSummary, StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 JOB, A1 = JobName("job"), AgentId("a1")

@@ -1,6 +1,7 @@
 """Rules for the followers of ranges."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.registry.job_story import A1, A2, JOB, job_of, report, started, story
 from tests.harness.registry.story import Story
@@ -8,6 +9,7 @@ from trimast.master.registry.job_commands.reports import StopInstances
 from trimast.master.registry.job_commands.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.model.jobs.ranges import MemberRun, RangeResult
+from trimast.model.jobs.results import Upload
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -81,3 +83,17 @@ def test_cancelled_followers_stay_done_are_stopped_or_never_start() -> None:
     outcome = report(told, "job.0.0", range_result=result_of(2, heir=2))
     assert [task.info.task_id for task in outcome.tasks] == ["job.2.0"]
     assert (job_of(told).done, job_of(told).withdrawn) == (2, 1 << 3)
+
+
+def test_a_member_whose_results_are_not_stored_fails_alone() -> None:
+    told = range_story(4)
+    stored = MemberRun(5, 10, upload=Upload.STORED)
+    failed = MemberRun(5, 10, upload=Upload.FAILED, state=TaskState.FAILED, message="it is full")
+    lost = replace(failed, state=TaskState.LOST)
+    outcome = report(told, "job.0.0", range_result=RangeResult((failed, stored, failed, lost)))
+    records = [told.state.jobs.attempts.latest(JOB, number) for number in range(4)]
+    assert [record.is_stored for record in records] == [False, True, False, False]
+    assert [record.has_own_failure for record in records] == [True, False, True, False]
+    assert (records[2].message, job_of(told).done) == ("it is full", 1)
+    assert [update.task_id for update in outcome.reports] == ["job.0.0", "job.2.0", "job.3.0"]
+    assert started(told, (A2, (1, 3))) == ["job.3.1"]

@@ -20,8 +20,9 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.outcome import APPLIED, Applied
 from trimast.master.registry.results.holders import count_results_only_on
 from trimast.model.ids import TaskId
+from trimast.model.jobs.results import Upload
 from trimast.model.refusal import Refused
-from trimast.model.status_update import RunSummary, StatusReason, Upload
+from trimast.model.status_update import RunSummary, StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 FIRST = "job.0.0"
