@@ -8,6 +8,7 @@ Forking copies the launcher, so the launcher must stay small and have no other t
 """
 
 import contextlib
+import errno
 import os
 import resource
 import signal
@@ -136,12 +137,13 @@ class Forker:
             self._set_up(order)
             if wanted is not None and listener is not None:
                 run_in_terminal((wanted.rows, wanted.columns), listener, errors)
-            elif order.streams is not None:
-                run_behind_relay(order.streams, listener, errors)
             try:
-                os.execvpe(_find_program(order), order.arguments, order.environment)
+                program = _find_program(order)
+                if order.streams is not None and wanted is None:
+                    run_behind_relay(program, order, listener, errors)
+                os.execve(program, order.arguments, order.environment)
             except FileNotFoundError as error:
-                error.filename = order.program  # It was the last path that the search has tried.
+                error.filename = order.program
                 raise explain_missing_program(order, mounts, error) from None
         except Exception as error:
             os.write(errors, StartFailure.from_error(error).encode())
@@ -178,16 +180,19 @@ def explain_missing_program(order: StartTask, mounts: Mounts, error: OSError) ->
 
 
 def _find_program(order: StartTask) -> str:
-    """Return the path of the program, or its name if it is not found.
-
-    `os.execvpe` would find it too, but converts the whole environment for each directory it tries.
-    """
-    if "/" not in order.program:
-        for directory in order.environment.get("PATH", os.defpath).split(":"):
-            path = f"{directory or '.'}/{order.program}"
-            if os.access(path, os.X_OK) and os.path.isfile(path):
-                return path
-    return order.program
+    """Return the first executable file in PATH, or else one whose start fails. Raises OSError."""
+    if "/" in order.program:
+        return order.program
+    directories = order.environment.get("PATH", os.defpath).split(":")
+    paths = [f"{directory or '.'}/{order.program}" for directory in directories]
+    existing = ""
+    for path in filter(os.path.exists, paths):
+        if os.access(path, os.X_OK) and os.path.isfile(path):
+            return path
+        existing = existing or path
+    if not existing:
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+    return existing
 
 
 def reset_signals() -> None:

@@ -16,10 +16,10 @@ import signal
 import socket
 import struct
 from contextlib import suppress
-from typing import Final
+from typing import Final, NoReturn
 
 from trimast.agent.launcher.launch import ExplainedError
-from trimast.agent.launcher.messages import Streams
+from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.namespaces import STOP_SIGNALS
 from trimast.agent.launcher.output_file import OutputFile, check_outputs
 from trimast.agent.launcher.terminal import exit_like, wait_for_exit
@@ -31,16 +31,21 @@ INPUT_HEADER: Final = struct.Struct("!QI?")
 INPUT_RECEIPT: Final = struct.Struct("!Q?")
 """The response to a chunk: the bytes received in total, and whether stdin is closed."""
 REQUEST_TIMEOUT_S: Final = 5.0
+_ALL_SIGNALS: Final = tuple(map(int, signal.valid_signals()))
 _CHUNK_BYTES: Final = 64 * 1024
 _OUTPUT: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC
 
 
-def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: int) -> None:
-    """Fork, and return in a child whose standard streams lead to the relay. Raises OSError.
+def run_behind_relay(
+    program: str, order: StartTask, listener: socket.socket | None, errors: int
+) -> NoReturn:
+    """Start a program whose standard streams lead to this process. Raises OSError if it cannot.
 
     Args:
-        errors: The error pipe, which only the child keeps open; see `fork.py`.
+        errors: The error pipe, which is closed once the program runs; see `fork.py`.
     """
+    streams = order.streams
+    assert streams is not None
     ends: dict[int, int] = {}
     copies: list[OutputCopy] = []
     error = "" if streams.error == streams.output else streams.error
@@ -55,13 +60,19 @@ def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: i
     if listener is not None:
         ends[0], target = os.pipe()
         feed = InputFeed(listener, target)
-    blocked_before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-    task = os.fork()
-    if task == 0:
-        for stream, end in ends.items():
-            os.dup2(end, stream)
+    blocked_before = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
+    try:
+        # A second fork of the launcher would take longer than most short programs.
+        task = os.posix_spawn(  # noqa: TID251 - It stays in the session of this process.
+            program,
+            order.arguments,
+            order.environment,
+            file_actions=[(os.POSIX_SPAWN_DUP2, end, stream) for stream, end in ends.items()],
+            setsigmask=blocked_before,
+        )
+    except Exception:
         signal.pthread_sigmask(signal.SIG_SETMASK, blocked_before)
-        return
+        raise
     for file in {errors, *ends.values()}:
         os.close(file)
     _serve(pidfd_open(task), feed, copies)

@@ -1,5 +1,6 @@
 """Makes the runner the program of a task, and tells it what to run."""
 
+import marshal
 import os
 import sys
 from collections.abc import Iterator
@@ -21,8 +22,10 @@ from trimast.process.durable_files import write_all
 from trimast.process.user_paths import access_as
 
 _PYTHON: Final = os.path.realpath(sys.executable)
-_SOURCE: Final = Path(runner.__file__).read_text(encoding="utf-8")
-"""The plan is a script with this source, since the user may be unable to read the package."""
+_CODE: Final = compile(Path(runner.__file__).read_bytes(), "runner.py", "exec", optimize=2)
+_PROLOGUE: Final = f"from marshal import loads\nexec(loads({marshal.dumps(_CODE)!r}))\n"
+"""The plan is a script that contains the runner, since the user may be unable to read the package.
+To compile it for each range would take as long as several members."""
 _ID_VARIABLES: Final = ("MESOS_EXECUTOR_ID", "MESOS_TASK_ID", "TRIMAST_TASK_ID")
 _TMP: Final = ("/tmp/", "/var/tmp/")
 _PROCESSES: Final = 1
@@ -62,7 +65,8 @@ def plan_range(
     }
     plan_path = f"{start.directory}{Sidecar.PLAN}"
     owner = None if start.user is None else start.user[:2]
-    _create_file(plan_path, f"{_SOURCE}\nrun_range(**{plan!r})\n".encode(), owner)
+    script = f"{_PROLOGUE}run_range(**loads({marshal.dumps(plan)!r}))\n"
+    _create_file(plan_path, script.encode(), owner)
     _create_file(spool_path, b"", owner)
     return replace(
         start,

@@ -59,7 +59,7 @@ _, count, _ = json.loads(sys.argv[1])
 scheduler = AsFastAsOffered(count)
 began_s = time.perf_counter()
 asyncio.run(SchedulerDriver(scheduler, "bench", sys.argv[2:]).run())
-assert scheduler.ends == {"TASK_FINISHED": count}, scheduler.ends
+assert scheduler.ends == {"finished": count}, scheduler.ends
 print(json.dumps({"seconds": time.perf_counter() - began_s}))
 """
 
@@ -85,7 +85,9 @@ def _shell(script: str) -> list[str]:
 
 _NUMBER: Final = "$TRIMAST_TASK_NUMBER"
 _WRITE: Final = _shell("echo 1 > a; echo 2 > b")
-_SMALL: Final[dict[str, object]] = {"cpus": 0.05}
+_UNEQUAL: Final = _shell(f"sleep 0.$(({_NUMBER} % 13 ? 0 : 6))1")
+_WHOLE: Final[dict[str, object]] = {"cpus": 1}
+"""Only two tasks run at once, so that each pause between them counts."""
 CASES: Final = {
     "true": Case(["/bin/true"], 5_000, {}, has_peers=True),
     "echo": Case(["echo", "line"], 5_000, {}, has_peers=True),
@@ -93,13 +95,15 @@ CASES: Final = {
     "project": Case(["cat", "project/7"], 1_000, {"files": ["project"]}),
     "store": Case(_WRITE, 1_000, {"results": True}),
     "outputs": Case(_WRITE, 1_000, {"outputs": ["a"]}),
-    "sleep-0.05": Case(["sleep", "0.05"], 200, {}),
-    "sleep-1": Case(["sleep", "1"], 8, {}),
-    "unequal": Case(_shell(f"sleep 0.$(({_NUMBER} % 13 ? 0 : 6))1"), 150, {}),
+    "sleep-0.05": Case(["sleep", "0.05"], 500, {}),
+    "sleep-0.05-whole": Case(["sleep", "0.05"], 150, _WHOLE),
+    "sleep-1-whole": Case(["sleep", "1"], 8, _WHOLE),
+    "unequal": Case(_UNEQUAL, 400, {}),
+    "unequal-whole": Case(_UNEQUAL, 100, _WHOLE),
     "failing": Case(
         _shell(f"exit $(({_NUMBER} % 10 == 9))"), 500, {"retries": 0, "max_failed": 10**6}
     ),
-    "jobs": Case(["/bin/true"], 200, _SMALL, program=_JOBS),
+    "jobs": Case(["/bin/true"], 200, {}, program=_JOBS),
     "framework": Case([], 500, {}, program=_FRAMEWORK),
 }
 

@@ -1,27 +1,24 @@
 """Reads CPU time and memory of each process of a cluster from the kernel."""
 
+import ctypes
 import os
-from collections.abc import Iterator
-from contextlib import suppress
+import time
 from pathlib import Path
 
 MiB = 2**20
 
 
 def cpu_s(pid: int) -> float:
-    """CPU time of all threads of the process, in nanosecond resolution."""
-    return sum(_of_threads_s(pid))
+    """CPU time of all threads of the process, also of former ones, in nanosecond resolution."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def rss_mib(pid: int) -> float:
     with open(f"/proc/{pid}/statm", encoding="ascii") as file:
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") / MiB
-
-
-def _of_threads_s(pid: int) -> Iterator[float]:
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        with suppress(OSError):  # The process has just exited.
-            yield int((thread / "schedstat").read_text().split()[0]) / 1e9
 
 
 def reaped_cpu_s(pid: int) -> float:

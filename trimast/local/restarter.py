@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.local.lifecycle import cluster_in, start_one
-from trimast.process.system_calls import pidfd_open
+from trimast.process.system_calls import close_other_files, pidfd_open
 
 EXIT_TIMEOUT_S: Final = 30.0
 RESTART_DELAY_S: Final = 1.0
@@ -17,7 +17,7 @@ RESTART_DELAY_S: Final = 1.0
 
 def _restart(pid: str, master_id: str, local_dir: str, *arguments: str) -> None:
     """Start the master again if it exits soon. Descriptor 0 is a pipe to that master."""
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+    close_other_files()
     master = pidfd_open(int(pid))
     os.write(0, b"1")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)

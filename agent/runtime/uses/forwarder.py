@@ -20,6 +20,7 @@ import msgspec
 from trimast.agent.launcher.processes import is_running
 from trimast.agent.runtime.uses.table import LINE_BYTES_MAX, Binding, Route, Table
 from trimast.model.addresses import address_in, split_host_port
+from trimast.process.system_calls import close_other_files
 
 WAIT_MAX_S: Final = 30.0
 """How long a new connection waits for an instance."""
@@ -263,7 +264,7 @@ class Forwarder:
 def main() -> None:
     os.chdir("/")
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    os.closerange(3, files_max)  # The agent's libraries may have left inheritable files.
+    close_other_files()  # The agent's libraries may have left inheritable files.
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     asyncio.run(Forwarder().serve(socket.socket(fileno=sys.stdin.fileno())))
 

@@ -199,7 +199,7 @@ def _record_paces(state: JobScheduler, ids: Mapping[TaskId, InstanceId], outcome
         job = state.registry.jobs.records.get(ids[update.task_id].job)
         if job is not None and update.summary is not None and can_have_ranges(state, job):
             pace = state.paces.setdefault(job.info.name, Pace())
-            pace.record_success(update.agent_id, update.summary.run_ms)
+            pace.record_success(update.agent_id, update.summary.run_ms, update.summary.cpu_ms)
 
 
 def _record_report_time(

@@ -30,7 +30,8 @@ class Pace(Struct):
         awaited: The successes outside of ranges that are missing before ranges are tried.
         fastest_ms: The shortest of those successes, or None.
         each_ms: The average time for a member and its upload, or None before the first range.
-        busy: The average share of its time in which a range wants a CPU, or None.
+        busy: The average share of its time in which a range wants a CPU. Before the first range,
+            it is that of the shortest success.
         yielded: The average number of members that succeed before a range ends early.
     """
 
@@ -39,19 +40,21 @@ class Pace(Struct):
     pauses: int = 0
     fastest_ms: int | None = None
     each_ms: float | None = None
-    busy: float | None = None
+    busy: float = 1.0
     yielded: float = _GOOD_YIELD
 
     @property
     def is_short(self) -> bool:
         return self.awaited <= 0 and self.fastest_ms is not None and self.fastest_ms <= SHORT_MS
 
-    def record_success(self, agent_id: AgentId, run_ms: int) -> None:
+    def record_success(self, agent_id: AgentId, run_ms: int, cpu_ms: int) -> None:
         """Record an instance that has been a task of its own."""
         self.proven.add(agent_id)
         self.awaited -= 1
-        if run_ms:
-            self.fastest_ms = min(run_ms, self.fastest_ms or run_ms)
+        if run_ms and run_ms <= (self.fastest_ms or run_ms):
+            self.fastest_ms = run_ms
+            if self.each_ms is None:
+                self.busy = min(cpu_ms / run_ms, 1.0) or 1.0
 
     def record_range(self, members: int, result: RangeResult) -> None:
         if not self.is_short:
@@ -67,12 +70,12 @@ class Pace(Struct):
         if self.yielded < MEMBERS_MIN:
             self.awaited = PAUSE_SUCCESSES << self.pauses
             self.pauses += 1
-            self.fastest_ms = self.each_ms = self.busy = None
+            self.fastest_ms = self.each_ms = None
             self.yielded = _GOOD_YIELD
 
     def count_ranges(self, cpus_milli: int) -> int:
         """Return how many ranges keep these CPUs busy. Further ones would only start runners."""
-        return 1 + max(1, int(cpus_milli / 1000 / (self.busy or 1)))
+        return 1 + max(1, int(cpus_milli / 1000 / self.busy))
 
     def count_members(self, left: int, parallel: int) -> int:
         """Return the size of the next range.
@@ -82,12 +85,10 @@ class Pace(Struct):
             parallel: The tasks among which they are divided.
         """
         share = -(-left // parallel)
-        if self.each_ms is None:
-            # Few ranges run until one has been measured, so the first ones must be brief.
-            brief = SMALLEST_MS // (self.fastest_ms or 1)
-            return min(share, FIRST_MEMBERS, max(MEMBERS_MIN, brief))
-        share = max(share, int(SMALLEST_MS / self.each_ms))
-        return min(share, max(MEMBERS_MIN, int(RANGE_MS / self.each_ms)), MEMBERS_MAX)
+        each_ms = self.each_ms or self.fastest_ms or 1
+        share = max(share, int(SMALLEST_MS / each_ms))
+        members_max = FIRST_MEMBERS if self.each_ms is None else MEMBERS_MAX
+        return min(share, max(MEMBERS_MIN, int(RANGE_MS / each_ms)), members_max)
 
 
 def _average(before: float | None, sample: float) -> float:

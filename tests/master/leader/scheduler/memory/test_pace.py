@@ -1,14 +1,16 @@
 """The measurements that decide about ranges."""
 
+from msgspec.structs import replace
+
 from trimast.master.leader.scheduler.memory.pace import FIRST_MEMBERS, PAUSE_SUCCESSES, Pace
 from trimast.model.ids import AgentId
-from trimast.model.jobs.ranges import MEMBERS_MAX, MemberRun, RangeResult
+from trimast.model.jobs.ranges import MEMBERS_MAX, RANGE_MS, MemberRun, RangeResult
 
 
 def pace_after(successes: int, run_ms: int, pace: Pace | None = None) -> Pace:
     pace = pace or Pace()
     for _ in range(successes):
-        pace.record_success(AgentId("a"), run_ms)
+        pace.record_success(AgentId("a"), run_ms, cpu_ms=10)
     return pace
 
 
@@ -33,8 +35,16 @@ def test_ranges_grow_once_they_are_measured_and_shrink_at_the_end() -> None:
 def test_idle_members_allow_more_ranges_than_there_are_cpus() -> None:
     pace = pace_after(4, 10)
     assert pace.count_ranges(4_000) == 5
-    pace.record_range(16, result_of(16, 50, busy_milli=125))
-    assert pace.count_ranges(4_000) == 33
+    assert pace_after(4, 80).count_ranges(4_000) == 33
+    for _ in range(30):
+        pace.record_range(16, result_of(16, 50, busy_milli=120))
+    assert pace.count_ranges(4_000) == 34
+
+
+def test_a_slow_store_shortens_ranges() -> None:
+    pace = pace_after(4, 5)
+    pace.record_range(16, replace(result_of(16, 1), upload_ms=16 * 29))
+    assert pace.count_members(10**6, 4) == RANGE_MS // 30
 
 
 def test_ranges_that_end_early_pause_for_longer_each_time() -> None:
