@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
 RECORD: Final = struct.Struct("<BIQQQQQ")
 """The kind, the length of the files that follow, and then in microseconds: CLOCK_BOOTTIME, the CPU
-time of the range, that with its waits for a CPU, and the CPU time of the member. Last is the
-member's peak memory in KiB. `END` follows the files."""
+time of the range, that since the first record with its waits for a CPU, and the CPU time of the
+member. Last is the member's peak memory in KiB. `END` follows the files."""
 FILE: Final = struct.Struct("<HIdI")
 """The length of the path, the mode, the mtime, and the length of the contents. Both follow."""
 CUT: Final = 0
@@ -311,6 +311,7 @@ class Spool:
     def __init__(self, path: bytes) -> None:
         self._file = os.open(path, os.O_WRONLY | os.O_APPEND)
         self._schedstat = _open("/proc/self/schedstat")
+        self._first = (0, 0)
         self._members_us = 0
         self.size_bytes = 0
 
@@ -321,8 +322,13 @@ class Spool:
         self._members_us += cpu_us
         total_us = self._members_us + time.process_time_ns() // 1000
         # The members are assumed to wait for a CPU as much as this process does.
-        ran_ns, waited_ns, *_ = map(int, _read(self._schedstat).split() or (0, 0))
-        busy_us = total_us + total_us * waited_ns // (ran_ns or 1 << 62)
+        ran_ns, waited_ns = self._read_schedstat()
+        if not self.size_bytes:
+            self._first = ran_ns, waited_ns  # Ranges often start at once, and then all wait.
+        ran_ns -= self._first[0]
+        waited_ns -= self._first[1]
+        used_us = self._members_us + ran_ns // 1000
+        busy_us = used_us + used_us * waited_ns // (ran_ns or 1 << 62)
         head = RECORD.pack(kind, len(files), at_us, total_us, busy_us, cpu_us, peak_kib)
         record = head + files + END
         self.size_bytes += len(record)
@@ -331,6 +337,11 @@ class Spool:
         except OSError:
             return False
         return is_complete and os.lseek(self._file, 0, os.SEEK_CUR) == self.size_bytes
+
+    def _read_schedstat(self) -> tuple[int, int]:
+        """Return the nanoseconds for which this process has run, and has waited for a CPU."""
+        ran_ns, waited_ns, *_ = map(int, _read(self._schedstat).split() or (0, 0))
+        return ran_ns, waited_ns
 
 
 def read_clock_us() -> int:

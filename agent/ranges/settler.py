@@ -127,8 +127,8 @@ def cut(sandbox: Path, order: CutRange) -> tuple[Settlement, list[Member]]:
         selector.hand_over(len(runs))
     last = records[-1]
     lead_ms = timer.measure_ms(last.at_us)
-    elapsed_ms = lead_ms if order.has_exited else timer.measure_ms(timer.now_us)
-    busy_milli = min(1000, last.busy_us // max(1, elapsed_ms))
+    elapsed_us = (last.at_us if order.has_exited else timer.now_us) - records[0].at_us
+    busy_milli = min(1000, 1000 * last.busy_us // max(1, elapsed_us))
     result = RangeResult(tuple(runs), heir, busy_milli)
     return Settlement(result, lead_ms, min(last.total_cpu_us // 1000, _FIGURE_MAX)), members
 

@@ -17,6 +17,8 @@ SMALLEST_MS: Final = 150
 """The last instances of a job are divided among its ranges, but not into less work than this."""
 PAUSE_SUCCESSES: Final = 64
 """After ranges have failed to pay, so many instances run alone. That doubles each time."""
+_FIRST_BUSY_MIN: Final = 0.25
+"""An instance that has waited for a CPU seems idle, too."""
 _GOOD_YIELD: Final = 32
 _WEIGHT: Final = 0.25
 """The weight of the newest range in the moving averages."""
@@ -54,7 +56,7 @@ class Pace(Struct):
         if run_ms and run_ms <= (self.fastest_ms or run_ms):
             self.fastest_ms = run_ms
             if self.each_ms is None:
-                self.busy = min(cpu_ms / run_ms, 1.0) or 1.0
+                self.busy = max(min(cpu_ms / run_ms, 1.0) or 1.0, _FIRST_BUSY_MIN)
 
     def record_range(self, members: int, result: RangeResult) -> None:
         if not self.is_short:
@@ -62,8 +64,9 @@ class Pace(Struct):
         runs = result.runs
         if runs:
             span_ms = runs[-1].ended_at_ms - runs[0].ended_at_ms + runs[0].run_ms
+            busy = min(max(result.busy_milli, 1), 1000) / 1000
+            self.busy = busy if self.each_ms is None else _average(self.busy, busy)
             self.each_ms = _average(self.each_ms, max(1, span_ms + result.upload_ms) / len(runs))
-            self.busy = _average(self.busy, min(max(result.busy_milli, 1), 1000) / 1000)
         successes = sum(run.has_succeeded for run in runs)
         yielded = _GOOD_YIELD if successes == members else min(successes, _GOOD_YIELD)
         self.yielded = _average(self.yielded, yielded)

@@ -35,10 +35,9 @@ def test_ranges_grow_once_they_are_measured_and_shrink_at_the_end() -> None:
 def test_idle_members_allow_more_ranges_than_there_are_cpus() -> None:
     pace = pace_after(4, 10)
     assert pace.count_ranges(4_000) == 5
-    assert pace_after(4, 80).count_ranges(4_000) == 33
-    for _ in range(30):
-        pace.record_range(16, result_of(16, 50, busy_milli=120))
-    assert pace.count_ranges(4_000) == 34
+    assert [pace_after(4, run_ms).count_ranges(4_000) for run_ms in (20, 400)] == [9, 17]
+    pace.record_range(16, result_of(16, 50, busy_milli=125))
+    assert pace.count_ranges(4_000) == 33
 
 
 def test_a_slow_store_shortens_ranges() -> None:
