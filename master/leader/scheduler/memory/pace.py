@@ -13,11 +13,11 @@ SUCCESSES_MIN: Final = 4
 MEMBERS_MIN: Final = 4
 """A range costs about as much as so many tasks."""
 FIRST_MEMBERS: Final = 16
-SMALLEST_MS: Final = 150
+SMALLEST_MS: Final = 300
 """The last instances of a job are divided among its ranges, but not into less work than this."""
 PAUSE_SUCCESSES: Final = 64
 """After ranges have failed to pay, so many instances run alone. That doubles each time."""
-_FIRST_BUSY_MIN: Final = 0.25
+_FIRST_BUSY_MIN: Final = 0.5
 """An instance that has waited for a CPU seems idle, too."""
 _GOOD_YIELD: Final = 32
 _WEIGHT: Final = 0.25
@@ -77,8 +77,12 @@ class Pace(Struct):
             self.yielded = _GOOD_YIELD
 
     def count_ranges(self, cpus_milli: int) -> int:
-        """Return how many ranges keep these CPUs busy. Further ones would only start runners."""
-        return 1 + max(1, int(cpus_milli / 1000 / self.busy))
+        """Return how many ranges keep these CPUs busy. Further ones would only start runners.
+
+        Ranges that mostly sleep also wait while CPUs are idle on average, since they wake in
+        bursts. So their share counts twice.
+        """
+        return 1 + max(1, int(cpus_milli / 1000 / self.busy**2))
 
     def count_members(self, left: int, parallel: int) -> int:
         """Return the size of the next range.

@@ -29,15 +29,15 @@ def test_ranges_grow_once_they_are_measured_and_shrink_at_the_end() -> None:
     pace = pace_after(4, 5)
     assert pace.count_members(10**6, 4) == FIRST_MEMBERS
     pace.record_range(16, result_of(16, 1))
-    assert [pace.count_members(left, 4) for left in (10**6, 800)] == [MEMBERS_MAX, 200]
+    assert [pace.count_members(left, 4) for left in (10**6, 800)] == [MEMBERS_MAX, 300]
 
 
 def test_idle_members_allow_more_ranges_than_there_are_cpus() -> None:
     pace = pace_after(4, 10)
     assert pace.count_ranges(4_000) == 5
-    assert [pace_after(4, run_ms).count_ranges(4_000) for run_ms in (20, 400)] == [9, 17]
-    pace.record_range(16, result_of(16, 50, busy_milli=125))
-    assert pace.count_ranges(4_000) == 33
+    assert [pace_after(4, run_ms).count_ranges(4_000) for run_ms in (15, 400)] == [10, 17]
+    pace.record_range(16, result_of(16, 50, busy_milli=250))
+    assert pace.count_ranges(4_000) == 65
 
 
 def test_a_slow_store_shortens_ranges() -> None:
