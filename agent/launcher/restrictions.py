@@ -13,8 +13,6 @@ from typing import Any, Final
 
 from trimast.agent.launcher.messages import Restrictions
 
-USUAL_CAPABILITIES: Final = (0, 1, 3, 4, 5, 6, 7, 8, 10, 18, 31)
-"""The default capabilities by number; `agent/runtime/isolation.py` has their names."""
 CAPBSET_DROP: Final = 24
 SET_NO_NEW_PRIVS: Final = 38
 _CAPSET_VERSION_3: Final = 0x20080522

@@ -53,6 +53,7 @@ FREE_INODES_MIN: Final = 1_024
 _STREAMS: Final = {1: b"./stdout", 2: b"./stderr"}
 _TMP: Final = b"./.tmp/"
 _IPC_TABLES: Final = ("/proc/sysvipc/shm", "/proc/sysvipc/sem", "/proc/sysvipc/msg")
+_DEFAULT_PATH: Final = os.fsencode(os.defpath)
 _PIPE_BYTES: Final = 1024 * 1024
 _SET_DUMPABLE: Final = 4
 _SET_NAME: Final = 15
@@ -348,12 +349,11 @@ def read_clock_us() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000
 
 
-def find_program(name: bytes, variables: Variables) -> bytes | None:
+def find_program(name: bytes, search_path: bytes) -> bytes | None:
     """Return the path of an executable file, or None."""
     paths = [name]
     if b"/" not in name:
-        directories = variables.get(b"PATH", os.fsencode(os.defpath)).split(b":")
-        paths = [(directory or b".") + b"/" + name for directory in directories]
+        paths = [(directory or b".") + b"/" + name for directory in search_path.split(b":")]
     return next((path for path in paths if os.access(path, os.X_OK) and os.path.isfile(path)), None)
 
 
@@ -386,6 +386,7 @@ def run_range(
     children = Children(stdin)
     spool = Spool(spool_path)
     shared = read_variables()
+    programs: dict[tuple[bytes, bytes], bytes | None] = {}
     workspace = None
     # If the agent has changed one of those variables, the other members would lack that change.
     if is_reaper and replaced.items() <= shared.items():
@@ -395,7 +396,8 @@ def run_range(
             workspace = None
     for name, arguments, changed in members:
         variables = shared | changed
-        program = find_program(name, variables)
+        search = (name, variables.get(b"PATH", _DEFAULT_PATH))
+        program = programs[search] = programs.get(search) or find_program(*search)
         is_first = not spool.size_bytes
         if program is None or signal.sigpending():
             _exit_like(libc, _CANNOT_EXECUTE if is_first else 0)

@@ -2,13 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.agent.launcher.restrictions import USUAL_CAPABILITIES
 from trimast.agent.runtime.isolation import DEFAULT_CAPABILITIES, default_capabilities
-from trimast.model.container import CAPABILITIES
-
-
-def test_the_launcher_knows_the_usual_ones_by_number() -> None:
-    assert tuple(map(CAPABILITIES.index, DEFAULT_CAPABILITIES)) == USUAL_CAPABILITIES
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,8 @@ PAUSE_SUCCESSES: Final = 64
 """After ranges have failed to pay, so many instances run alone. That doubles each time."""
 _FIRST_BUSY_MIN: Final = 0.5
 """An instance that has waited for a CPU seems idle, too."""
+_SURPLUS: Final = 1.5
+"""A range gets more members than it will probably run, since those cost less than another range."""
 _GOOD_YIELD: Final = 32
 _WEIGHT: Final = 0.25
 """The weight of the newest range in the moving averages."""
@@ -95,7 +97,7 @@ class Pace(Struct):
         each_ms = self.each_ms or self.fastest_ms or 1
         share = max(share, int(SMALLEST_MS / each_ms))
         members_max = FIRST_MEMBERS if self.each_ms is None else MEMBERS_MAX
-        return min(share, max(MEMBERS_MIN, int(RANGE_MS / each_ms)), members_max)
+        return min(share, max(MEMBERS_MIN, int(_SURPLUS * RANGE_MS / each_ms)), members_max)
 
 
 def _average(before: float | None, sample: float) -> float:

@@ -43,7 +43,7 @@ def test_idle_members_allow_more_ranges_than_there_are_cpus() -> None:
 def test_a_slow_store_shortens_ranges() -> None:
     pace = pace_after(4, 5)
     pace.record_range(16, replace(result_of(16, 1), upload_ms=16 * 29))
-    assert pace.count_members(10**6, 4) == RANGE_MS // 30
+    assert pace.count_members(10**6, 4) == 1.5 * RANGE_MS / 30
 
 
 def test_ranges_that_end_early_pause_for_longer_each_time() -> None:
