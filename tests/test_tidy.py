@@ -44,7 +44,7 @@ _RECONFIGURATION = _RAFT | {"trimast.replication.reconfiguration"}
 _CLIENTS = _SHARED | {"trimast.framework", "trimast.jobs", "trimast.local"}
 
 _AGENT_PARTS = (
-    *("core", "sandbox", "packs", "ranges", "results", "environments", "auth", "checkpoints"),
+    *("core", "sandbox", "packs", "results", "ranges", "environments", "auth", "checkpoints"),
     *("runtime", "disk", "mesos", "server"),
 )
 """The directories of the agent above the launcher. Each may import only those before it."""
@@ -142,8 +142,12 @@ IMPURE_MODULES = {
 }
 NEVER = {"cloudpickle", "dill", "joblib", "jsonpickle", "marshal", "pickle", "shelve"}
 """Reading these formats from a disk or a network can run foreign code."""
-MAY_RUN_CODE = {("trimast", "jobs", "calls"), ("agent", "environments", "compile_bytecode.py")}
-"""These run as a user, and running or compiling that user's code is their purpose."""
+MAY_RUN_CODE = {
+    ("trimast", "jobs", "calls"),
+    ("agent", "environments", "compile_bytecode.py"),
+    ("agent", "runtime", "range_plan.py"),
+}
+"""These run or compile the code of a user as that user, or only write code."""
 
 RETIRED_WORDS = (
     *("reign", "doorkeeper", "door", "happenings", "succession", "pretended", "heard of"),

@@ -52,6 +52,20 @@ for job in jobs:
     job.wait()
 print(json.dumps({"seconds": time.perf_counter() - began_s}))
 """
+_URGENT: Final = """
+import json, sys, time
+from trimast.jobs import submit
+command, count, fields = json.loads(sys.argv[1])
+array = submit(command, count=100_000, priority=-1, **fields)
+seconds = 0
+for _ in range(count):
+    time.sleep(2)
+    began_s = time.perf_counter()
+    submit(command, **fields).wait()
+    seconds += time.perf_counter() - began_s
+array.cancel()
+print(json.dumps({"seconds": seconds}))
+"""
 _FRAMEWORK: Final = """
 import asyncio, json, sys, time
 from tests.bench.tasks import AsFastAsOffered, SchedulerDriver
@@ -104,6 +118,7 @@ CASES: Final = {
         _shell(f"exit $(({_NUMBER} % 10 == 9))"), 500, {"retries": 0, "max_failed": 10**6}
     ),
     "jobs": Case(["/bin/true"], 200, {}, program=_JOBS),
+    "urgent": Case(["/bin/true"], 4, _WHOLE, program=_URGENT),
     "framework": Case([], 500, {}, program=_FRAMEWORK),
 }
 

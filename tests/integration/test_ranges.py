@@ -133,6 +133,24 @@ def test_each_member_has_its_own_outputs(cluster: JoinedCluster, has_store: bool
     assert len(list(stored)) == COUNT * has_store
 
 
+def test_a_member_whose_upload_fails_is_the_only_failure(cluster: JoinedCluster) -> None:
+    gate = cluster.directory / "gate"
+    script = f"while [ {{}} -ge 40 ] && [ ! -e {gate} ]; do sleep 0.1; done"
+    ledger = submit(
+        cluster, "upload", script, results=f"file://{cluster.directory}/store", retries=0
+    )
+    assert eventually(lambda: list(cluster.directory.glob("store/dev/upload.*")))
+    [directory] = cluster.directory.glob("store/dev/upload.*")
+    (directory / "450").symlink_to("elsewhere")
+    gate.touch()
+    check_results(finish(cluster, "upload", ledger, code=1), "upload", set(range(COUNT)) - {450})
+    rows = json.loads(cluster.run("job", "attempts", "upload", "--json", user="dev"))
+    [failure] = [row for row in rows if row["is_failure"]]
+    assert (failure["number"], failure["is_stored"]) == (450, False)
+    assert "could not be uploaded" in failure["message"]
+    assert "out 450" in cluster.run("logs", "upload.450", user="dev")
+
+
 def test_an_input_among_the_outputs_is_a_result_of_each_instance(cluster: JoinedCluster) -> None:
     submit(cluster, "kept", count=60, outputs=["data/7"])
     cluster.run("job", "wait", "kept", user="dev")
