@@ -7,6 +7,7 @@ from trimast.master.leader.allocator.allocator import is_worth_offering
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.allocator.pacer import Prospect
 from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.frameworks.idle_executors import forget_unexpected, sum_withheld
 from trimast.master.leader.frameworks.offers import open_offer, send_offers
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.queue_updates import wake_for_changes
@@ -35,6 +36,8 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     wake_for_changes(state.jobs, now_ms)
     pacer.refill(now_ms)
     allocator.reconsider(pacer.sweep(partial(_inspect, state, now_ms), OFFERS_MAX))
+    if state.frameworks.idle_executors:
+        forget_unexpected(state.frameworks)
     effects: list[LeaderEffect] = []
     offers: list[Offer] = []
     checks = 0
@@ -76,8 +79,10 @@ def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: Agen
 
 
 def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
-    """Return the usable free resources that are not reserved for a job."""
+    """Return the usable free resources that are not kept for a job or an idle executor."""
     free = usable_free(state, agent_id)
+    if agent_id in state.frameworks.idle_executors:
+        free -= free.common(sum_withheld(state.frameworks, agent_id))
     reservations = state.jobs.reservations
     if agent_id not in state.registry.volumes and agent_id not in reservations.by_agent:
         return free

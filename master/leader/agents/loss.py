@@ -309,6 +309,7 @@ def drop_deleted_agent(state: AgentSessions, agent_id: AgentId, now_ms: int) -> 
         effects.append(CloseAgentLink(link.link_id, f"{agent_id} was removed"))
     if account.free == account.total:
         state.ledger.remove_agent(agent_id)
+        state.frameworks.idle_executors.pop(agent_id, None)
     return effects
 
 

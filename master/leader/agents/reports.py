@@ -9,6 +9,7 @@ from trimast.master.leader.agents.state import AgentSessions
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import ReportAcknowledged
+from trimast.master.leader.frameworks.idle_executors import note_finished_task
 from trimast.master.leader.frameworks.status_updates import deliver, state_known_to
 from trimast.master.leader.jobs.reports import on_instances_reported
 from trimast.master.registry.frameworks.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
@@ -172,6 +173,7 @@ def _on_new_state(state: AgentSessions, applied: Applied, now_ms: int) -> list[L
     assert task is not None
     if not task.holds_resources:
         state.ledger.release(task.agent_id, task.account, applied.freed)
+        note_finished_task(state.frameworks, task)
         state.allocator.pacer.give_ticket(task.participant, task.agent_id)
         state.offer_soon((task.agent_id,), now_ms)
     return [

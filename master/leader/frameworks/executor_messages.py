@@ -10,6 +10,7 @@ from trimast.master.leader.effects import (
     propose,
 )
 from trimast.master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
+from trimast.master.leader.frameworks.idle_executors import forget_executor, is_idle
 from trimast.master.leader.frameworks.state import Frameworks
 from trimast.master.leader.presence import StreamId
 from trimast.master.registry.frameworks.tasks import RequestKill
@@ -87,6 +88,10 @@ def on_executor_exited(state: Frameworks, event: ExecutorExited, now_ms: int) ->
     route = _route(state, event, now_ms)
     if route is None:
         return []
+    key = AgentExecutorKey(route.agent_id, event.framework_id, event.executor_id)
+    if is_idle(state, key):
+        forget_executor(state, key)
+        state.offer_soon((route.agent_id,), now_ms)
     return [AnnounceExecutorExit(route.stream_id, route.agent_id, event.executor_id, event.status)]
 
 

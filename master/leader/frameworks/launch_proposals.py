@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.context import LeaderContext
 from trimast.master.leader.effects import LeaderEffect, SendUpdate, propose
+from trimast.master.leader.frameworks.idle_executors import add_withheld, forget_executor, is_idle
 from trimast.master.leader.frameworks.state import Accept, Frameworks
 from trimast.master.leader.frameworks.status_updates import master_update
 from trimast.master.leader.frameworks.unanswered_offers import reset_backoff
@@ -32,13 +33,16 @@ def propose_launch(
     agent_id = accept.agent_id
     error = _validate_launch(state, stream, launch, agent_id)
     if error is None:
+        key = executor_key(stream.framework_id, tasks_of(launch)[0])
+        if key is not None and is_idle(state, key):
+            add_withheld(state, accept, key)
         shortage = _validate_size(state, stream, tasks_of(launch), accept.left)
-        # The task may have fitted the offer that has closed, so it is not invalid. DROPPED, unlike
+        # The task may have fitted when the offer was made, so it is not invalid. DROPPED, unlike
         # ERROR, tells the framework that it can try again.
-        if shortage is not None and accept.closed_offer is not None:
+        if shortage is not None and (change := _describe_change(state, accept, key)):
             message = (
-                f"Task launched with invalid offers: Offer {accept.closed_offer} is no longer"
-                f" valid, and {agent_id} has not enough left. {shortage}"
+                f"Task launched with invalid offers: {change}, and {agent_id} has not enough left."
+                f" {shortage}"
             )
             return [
                 reject_task(
@@ -78,6 +82,15 @@ def propose_launch(
     return [_promise_and_propose(state, command, now_ms)]
 
 
+def _describe_change(state: Frameworks, accept: Accept, key: AgentExecutorKey | None) -> str:
+    """Return what the framework could not know when it planned a launch, or "" if nothing."""
+    if accept.closed_offer is not None:
+        return f"Offer {accept.closed_offer} is no longer valid"
+    if key is not None and is_idle(state, key):
+        return f"The last task of executor {key.executor_id} has finished since the offer"
+    return ""
+
+
 def propose_again(
     state: Frameworks, launch: LaunchTask | LaunchGroup, now_ms: int
 ) -> LeaderEffect | None:
@@ -102,6 +115,9 @@ def _promise_and_propose(
     state: Frameworks, command: LaunchTask | LaunchGroup, now_ms: int
 ) -> LeaderEffect:
     holder = Participant(command.framework_id, command.role)
+    key = executor_key(command.framework_id, command.tasks[0])
+    if key is not None and not command.shares_executor:
+        forget_executor(state, key)  # This launch holds the executor's resources.
     # The registry learns of the launch only at its commit. Until then, the promise keeps the
     # resources out of other offers, and `launching` keeps the task ids from being reused.
     state.ledger.promise(command.tasks[0].agent_id, holder, command.takes)

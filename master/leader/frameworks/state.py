@@ -12,7 +12,7 @@ from trimast.master.leader.frameworks.deliveries import Deliveries
 from trimast.master.leader.presence import FrameworkStream, OfferBackoff, StreamId
 from trimast.master.leader.steps import Step
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
-from trimast.master.registry.records import Participant
+from trimast.master.registry.records import AgentExecutorKey, Participant
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
 from trimast.model.resource_kind import Kind
@@ -53,6 +53,13 @@ class Accept(msgspec.Struct):
         return Participant(self.framework_id, self.role)
 
 
+class IdleExecutor(msgspec.Struct, frozen=True):
+    """An executor without tasks, and the offers that were open when its last task finished."""
+
+    resources: Resources
+    offer_ids: tuple[OfferId, ...]
+
+
 @dataclass(eq=False)
 class Frameworks(LeaderContext):
     """The leader's memory of all frameworks.
@@ -66,6 +73,7 @@ class Frameworks(LeaderContext):
         answered: The frameworks that have ever responded to an offer from this leader.
         launching: The launches that the log has not decided yet.
         killed_launches: Those among them after which a kill has been proposed.
+        idle_executors: The executors whose resources are kept out of offers, by agent.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         paused_accepts: The ids of those that only wait for a later event loop iteration.
         accepted: The tasks of queued launches, and whether each should be killed instead.
@@ -82,6 +90,9 @@ class Frameworks(LeaderContext):
     answered: set[FrameworkId] = field(default_factory=set)
     launching: dict[TaskKey, LaunchTask | LaunchGroup] = field(default_factory=dict)
     killed_launches: set[TaskKey] = field(default_factory=set)
+    idle_executors: dict[AgentId, dict[AgentExecutorKey, IdleExecutor]] = field(
+        default_factory=dict
+    )
     accepts: dict[int, Accept] = field(default_factory=dict)
     paused_accepts: deque[int] = field(default_factory=deque)
     accepted: dict[TaskKey, bool] = field(default_factory=dict)

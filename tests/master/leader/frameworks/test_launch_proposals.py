@@ -6,8 +6,10 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
+    LINK,
     STREAM,
     TASK,
+    TWO_CORES,
     LedCluster,
     a_cluster_with_agent_and_framework,
     a_report,
@@ -16,16 +18,21 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.leader.operations import a_cluster, accepted
 from trimast.framework.operations import create_volume, reserve
-from trimast.master.leader.events import OffersAccepted
+from trimast.master.leader.events import CommandRequested, OffersAccepted
 from trimast.master.leader.steps import TaskGroup
 from trimast.master.leader.takeover import take_over
+from trimast.master.registry.job_commands.submission import SubmitJob
+from trimast.model.agent_link import ExecutorExited
 from trimast.model.command import CommandInfo
+from trimast.model.framework import Offer
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId, TaskKey
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.resources import Resources
 from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 SECOND = TaskId("t2")
+THIRD = TaskId("t3")
 HALF = Resources.of({"cpus": 500})
 INFO = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"), resources=HALF)
 
@@ -126,7 +133,7 @@ def test_invalid_executors_are_refused(info: ExecutorInfo, message: str) -> None
     assert fault.startswith(message)
 
 
-@pytest.mark.parametrize("task_ids", [[SECOND], [SECOND, TaskId("third")]])
+@pytest.mark.parametrize("task_ids", [[SECOND], [SECOND, THIRD]])
 def test_a_launch_runs_although_the_last_task_of_its_executor_has_just_ended(task_ids) -> None:
     cluster = a_cluster_with_agent_and_framework()
     launch(cluster, by_executor())
@@ -138,6 +145,64 @@ def test_a_launch_runs_although_the_last_task_of_its_executor_has_just_ended(tas
     assert {update.task_id for update in updates_in(cluster.release_log())} == {TASK}
     assert all(TaskKey(FRAMEWORK, task_id) in cluster.registry.tasks for task_id in task_ids)
     assert used(cluster) == 2 * (tasks[0].resources.times(len(tasks)) + INFO.resources,)
+
+
+def leave_executor_idle(cluster: LedCluster) -> Offer:
+    """Finish the only task of an executor, and return the offer of one core that lists it."""
+    launch(cluster, by_executor())
+    offer = cluster.next_offer()
+    finish_task(cluster, TASK)
+    return offer
+
+
+def test_tasks_can_fill_an_offer_whose_executor_has_lost_its_last_task_since() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = leave_executor_idle(cluster)
+    assert cluster.next_offer(1_000).resources == HALF
+    effects = cluster.accept(by_executor(SECOND), by_executor(THIRD), offers=[offer.offer_id])
+    assert updates_in(effects) == []
+    assert used(cluster) == cpus(1_500)
+    assert cluster.leader.state.frameworks.idle_executors == {}
+
+
+def test_an_undecided_launch_keeps_the_resources_of_its_executor_out_of_offers() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    launch(cluster, by_executor())
+    offer = cluster.next_offer()
+    cluster.holds_log = True
+    finish_task(cluster, TASK)
+    cluster.accept(by_executor(SECOND), by_executor(THIRD), offers=[offer.offer_id])
+    cluster.release_one(cluster.held_back.pop(0))
+    assert cluster.next_offer().resources.scalar_milli("cpus") == 500
+    assert updates_in(cluster.release_log()) == []
+    assert used(cluster) == cpus(1_500)
+
+
+def test_the_resources_of_an_idle_executor_are_offered_once_no_offer_lists_it() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.accept(offers=[leave_executor_idle(cluster).offer_id])
+    assert cluster.next_offer().resources == TWO_CORES
+    assert cluster.leader.state.frameworks.idle_executors == {}
+
+
+def test_the_resources_of_an_idle_executor_are_offered_once_it_has_exited() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    leave_executor_idle(cluster)
+    cluster.next_offer(1_000)
+    cluster.feed(ExecutorExited(LINK, FRAMEWORK, INFO.executor_id, 0))
+    assert cluster.next_offer(1_000).resources == INFO.resources
+
+
+def test_a_launch_can_be_retried_if_a_job_has_taken_the_resources_of_its_idle_executor() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    launch(cluster, replace(a_task(), executor=INFO))
+    offer = cluster.next_offer()
+    finish_task(cluster, TASK)
+    job = job_from_fields({"name": "job", "command": ["true"], "cpus": 1.5, "memory": 100})
+    cluster.feed(CommandRequested(1, SubmitJob(job)))
+    cluster.wait(30)
+    [update] = updates_in(cluster.accept(by_executor(SECOND), offers=[offer.offer_id]))
+    assert update.state is TaskState.DROPPED
 
 
 def test_groups_that_share_an_executor_can_fill_an_agent() -> None:
