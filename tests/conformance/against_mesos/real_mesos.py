@@ -19,7 +19,9 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Final, NamedTuple
+
+import psutil
 
 from trimast.local.lifecycle import free_ports
 
@@ -73,30 +75,52 @@ def install() -> None:
     (DIRECTORY / "ready").touch()
 
 
+class Cluster(NamedTuple):
+    """The process that contains the master and the agents, which share one `host:port`."""
+
+    address: str
+    pid: int
+    kill_agent: Callable[[], None]
+
+
 @contextlib.contextmanager
-def running(resources: str, log: Path) -> Iterator[tuple[str, Callable[[], None]]]:
-    """A cluster with one agent. Yields the `host:port` of both, and what kills the agent.
+def running(resources: str, log: Path, *, agents: int = 1, **flags: str) -> Iterator[Cluster]:
+    """Run a master and its agents.
 
     Args:
-        resources: of the agent, as in "cpus:2;mem:1024".
+        resources: of each agent, as in "cpus:2;mem:1024".
         log: receives the output of Mesos and of tasks.
+        flags: of the master and the agents, as in `allocation_interval="20ms"`.
     """
     [port] = free_ports(1, Random())
+    flags["num_slaves"] = str(agents)
+    variables = {f"MESOS_{name.upper()}": value for name, value in flags.items()}
     with TemporaryDirectory(prefix="mesos-") as directory, log.open("wb") as output:
         process = subprocess.Popen(
             [DIRECTORY / "env" / "bin" / "python", _INSIDE / "cluster.py"],
-            env=_environment(Path(directory), resources, port),
+            env={**_environment(Path(directory), resources, port), **variables},
             stdout=output,
             stderr=subprocess.STDOUT,
             start_new_session=True,
         )
         try:
             address = f"127.0.0.1:{port}"
-            _wait_until_it_serves(process, address, log)
-            yield address, (Path(directory) / _AGENT_DIES_WITH).touch
+            _wait_until_it_serves(process, address, agents, log)
+            yield Cluster(address, process.pid, (Path(directory) / _AGENT_DIES_WITH).touch)
         finally:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+            _kill_with_descendants(process)
+
+
+def _kill_with_descendants(process: subprocess.Popen[bytes]) -> None:
+    """Kill executors too: they have their own sessions, and write to the work directory."""
+    descendants = []
+    if process.poll() is None:
+        descendants = psutil.Process(process.pid).children(recursive=True)
+        os.killpg(process.pid, signal.SIGKILL)
+    for descendant in descendants:
+        with contextlib.suppress(psutil.NoSuchProcess):
+            descendant.kill()
+    process.wait()
 
 
 def _environment(directory: Path, resources: str, port: int) -> Mapping[str, str]:
@@ -120,7 +144,6 @@ def _environment(directory: Path, resources: str, port: int) -> Mapping[str, str
         "MESOS_WORK_DIR": str(directory / "work"),
         "AGENT_DIES_WITH": str(directory / _AGENT_DIES_WITH),
         "MESOS_AGENT_PING_TIMEOUT": "1secs",
-        "MESOS_NUM_SLAVES": "1",
         "MESOS_RESOURCES": resources,
         "MESOS_ATTRIBUTES": ATTRIBUTES,
         "MESOS_LAUNCHER_DIR": str(programs),
@@ -129,23 +152,25 @@ def _environment(directory: Path, resources: str, port: int) -> Mapping[str, str
     }
 
 
-def _wait_until_it_serves(process: subprocess.Popen[bytes], address: str, log: Path) -> None:
+def _wait_until_it_serves(
+    process: subprocess.Popen[bytes], address: str, agents: int, log: Path
+) -> None:
     deadline_s = time.monotonic() + START_WITHIN_S
     while time.monotonic() < deadline_s and process.poll() is None:
-        if _has_an_agent(address):
+        if _has_agents(address, agents):
             return
         time.sleep(0.1)
     raise AssertionError("Mesos does not start:\n" + log.read_text()[-2000:])
 
 
-def _has_an_agent(address: str) -> bool:
+def _has_agents(address: str, count: int) -> bool:
     try:
         with urllib.request.urlopen(f"http://{address}/metrics/snapshot", timeout=1) as response:
             metrics = response.read()
     except OSError:
         return False
     # Some metrics exist from the first allocation on.
-    return b'"master/slaves_active":1' in metrics and b"allocation_run_ms/max" in metrics
+    return b'"master/slaves_active":%d' % count in metrics and b"allocation_run_ms/max" in metrics
 
 
 def _unpack(pip: Path, package: str) -> None:

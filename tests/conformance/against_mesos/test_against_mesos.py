@@ -43,8 +43,8 @@ def heard(tell: Story, side: Side, directory: Path) -> Side:
 def differences_in(tell: Story, directory: Path) -> list[Difference]:
     local = directory / "cluster"
     local.mkdir(parents=True)
-    with real_mesos.running(story.RESOURCES, directory / "mesos.log") as (address, kill_agent):
-        mesos = heard(tell, Side(address, address, kill_agent), directory / "mesos")
+    with real_mesos.running(story.RESOURCES, directory / "mesos.log") as peer:
+        mesos = heard(tell, Side(peer.address, peer.address, peer.kill_agent), directory / "mesos")
     (local / SETTINGS_NAME).write_text(SETTINGS)
     cluster = asyncio.run(bring_up(local, masters=1, agents=1, resources=story.RESOURCES))
     try:

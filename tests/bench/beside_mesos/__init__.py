@@ -1,0 +1,1 @@
+"""Launches of a framework with a custom executor, on Trimast and on a real Mesos."""
