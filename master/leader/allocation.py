@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from trimast.master.leader.allocator.allocator import is_worth_offering
+from trimast.master.leader.allocator.allocator import RESPONSE_WAIT_MS, is_worth_offering
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.allocator.pacer import Prospect
 from trimast.master.leader.effects import LeaderEffect, propose
@@ -36,6 +36,8 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     wake_for_changes(state.jobs, now_ms)
     pacer.refill(now_ms)
     allocator.reconsider(pacer.sweep(partial(_inspect, state, now_ms), OFFERS_MAX))
+    if allocator.postponed:
+        allocator.resume_postponed(now_ms)
     if state.frameworks.idle_executors:
         forget_unexpected(state.frameworks)
     effects: list[LeaderEffect] = []
@@ -46,6 +48,7 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         now_ms,
         checks_max=OFFERS_MAX,
         passed_on=lambda agent_id: state.ledger.accounts[agent_id].passed_by,
+        has_recent_offer=partial(_has_recent_offer, state, now_ms),
     ):
         if not isinstance(step, Participant):
             offers.append(open_offer(state.frameworks, step, now_ms))
@@ -60,7 +63,19 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     elif (refill_ms := pacer.next_refill_ms) is not None:
         state.schedule_by(PeriodicTask.MAKE_OFFERS, refill_ms, now_ms)
+    if allocator.postponed:
+        earliest_ms = next(iter(allocator.postponed.values()))
+        state.schedule_by(PeriodicTask.MAKE_OFFERS, earliest_ms, now_ms)
     return send_offers(state.frameworks, offers) + effects
+
+
+def _has_recent_offer(
+    state: LeaderState, now_ms: int, taker: Participant, agent_id: AgentId
+) -> bool:
+    return any(
+        now_ms < opened.made_ms + RESPONSE_WAIT_MS and holder_of(opened.offer) == taker
+        for opened in state.ledger.opened_on(agent_id)
+    )
 
 
 def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: AgentId) -> Prospect:

@@ -7,7 +7,7 @@ and a limited number of them in each call.
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import heappop, heappush
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
 from msgspec import Struct, field
@@ -124,6 +124,8 @@ CPUS_MILLI_MIN = 10
 MEM_MILLI_MIN = 32_000
 RECONSIDERED_MAX: Final = 250
 """The most agents that become candidates at once although nothing has changed on them."""
+RESPONSE_WAIT_MS: Final = 200
+"""How long further resources of an agent wait for the response to its previous offer."""
 SORTED_MAX: Final = 4
 """Sorting this many participants is cheaper than finding them among all others."""
 
@@ -165,6 +167,7 @@ class Allocator(Struct):
         changed: The agents that were added, removed or resized since the scheduler last looked.
         held_back: The agents whose resources quotas have withheld from a participant, which may get
             them when others use less.
+        postponed: The agents that wait for the response to an offer, and until when, in that order.
         last_run_ms, runs: When the leader last allocated, and how often it has.
     """
 
@@ -180,6 +183,7 @@ class Allocator(Struct):
     jobs: dict[Participant, None] = field(default_factory=dict)
     changed: dict[AgentId, None] = field(default_factory=dict)
     held_back: dict[AgentId, None] = field(default_factory=dict)
+    postponed: dict[AgentId, int] = field(default_factory=dict)
     last_run_ms: int = -1_000_000
     runs: int = 0
 
@@ -245,6 +249,13 @@ class Allocator(Struct):
             del self.held_back[agent_id]
         return taken
 
+    def resume_postponed(self, now_ms: int) -> None:
+        """Make the agents candidates that have waited long enough for a response."""
+        due = list(takewhile(lambda agent_id: self.postponed[agent_id] <= now_ms, self.postponed))
+        for agent_id in due:
+            del self.postponed[agent_id]
+        self.reconsider(due)
+
     def may_offer(
         self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
     ) -> bool:
@@ -262,6 +273,7 @@ class Allocator(Struct):
         *,
         checks_max: int,
         passed_on: Callable[[AgentId], Passed] = lambda _: _NOT_PASSED,
+        has_recent_offer: Callable[[Participant, AgentId], bool] = lambda _taker, _agent_id: False,
     ) -> Iterator[Allocation | Participant]:
         """Allocate the free resources of candidates in the order of fair share.
 
@@ -276,6 +288,9 @@ class Allocator(Struct):
         Args:
             checks_max: Roughly how many participant and agent pairs to examine. Call again
                 while there are candidates, or jobs that are awake.
+            has_recent_offer: Returns whether the response to an offer is still to be expected. The
+                agent then waits for it, so that a busy framework gets one large offer instead of a
+                backlog of small ones, each of which costs a call and a commit.
         """
         checks = 0
         for agent_id in list(islice(self.candidates, checks_max)):
@@ -298,7 +313,12 @@ class Allocator(Struct):
                     left = free_on(agent_id)
                     if left == before:  # Jobs stay ahead only while they use this agent.
                         passed = passed_on(agent_id)
+                elif not self.jobs and has_recent_offer(recipient, agent_id):
+                    # Jobs that are awake would take the resources out of turn.
+                    self.postponed.setdefault(agent_id, now_ms + RESPONSE_WAIT_MS)
+                    break
                 else:
+                    self.postponed.pop(agent_id, None)
                     self.order.give(recipient, part)
                     self.pacer.charge(recipient, agent_id)
                     yield agent_id, recipient, part

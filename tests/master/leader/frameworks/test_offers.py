@@ -14,6 +14,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.master.leader.allocator.allocator import RESPONSE_WAIT_MS
 from trimast.master.leader.effects import CountOffers, RescindOffer
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
@@ -109,9 +110,37 @@ def test_very_small_resources_are_not_offered() -> None:
 def test_resources_of_finished_tasks_are_offered_at_once() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
-    cluster.next_offer()
+    cluster.next_offer(2 * RESPONSE_WAIT_MS)
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     assert cluster.next_offer().resources == ONE_CORE
+
+
+def free_a_core_during_a_recent_offer(cluster: LedCluster) -> OfferId:
+    fence = cluster.running_task()
+    offer_id = cluster.next_offer().offer_id
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    assert cluster.offers_within(RESPONSE_WAIT_MS // 2) == []
+    return offer_id
+
+
+def test_freed_resources_are_offered_together_after_the_response_to_a_recent_offer() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = free_a_core_during_a_recent_offer(cluster)
+    cluster.feed(OffersDeclined(STREAM, (offer_id,), refuse_ms=0))
+    assert cluster.next_offer().resources == TWO_CORES
+
+
+def test_a_framework_that_keeps_its_offer_still_gets_freed_resources() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    free_a_core_during_a_recent_offer(cluster)
+    assert cluster.next_offer(RESPONSE_WAIT_MS).resources == ONE_CORE
+
+
+def test_a_recent_offer_does_not_delay_a_framework_with_a_smaller_share() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    free_a_core_during_a_recent_offer(cluster)
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    assert cluster.next_offer().framework_id == OTHER
 
 
 def test_only_the_holder_of_an_open_offer_can_decline_it() -> None:
