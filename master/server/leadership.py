@@ -36,6 +36,11 @@ from trimast.master.registry.access.logins import AgeCredentials
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
+from trimast.master.registry.frameworks.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+)
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.versions import AdoptRules, validate_supported
 from trimast.master.server.election_causes import explain_election
@@ -70,6 +75,9 @@ The delay grows with the square of the number of proposals in the last event loo
 almost zero after one proposal, and reaches the maximum after five.
 """
 
+DEFERRED_MAX_S: Final = 0.02
+"""How long a proposal that nobody waits for may wait for another one, to share its entry."""
+
 PER_ITERATION_MAX: Final = 100
 """The limit for one event loop iteration, so that the leader's heartbeats are not delayed."""
 
@@ -87,8 +95,10 @@ class ProposalBatcher[ItemT]:
     def __init__(self, forward: Callable[[ItemT], None]) -> None:
         self._forward = forward
         self._waiting: deque[ItemT] = deque()
+        self._deferred: list[ItemT] = []
         self._iteration_count = 0
         self._delay: asyncio.TimerHandle | None = None
+        self._deferral: asyncio.TimerHandle | None = None
 
     def put(self, item: ItemT) -> None:
         if self._delay is None and not self._waiting and self._iteration_count < PER_ITERATION_MAX:
@@ -96,11 +106,39 @@ class ProposalBatcher[ItemT]:
         else:
             self._waiting.append(item)
 
+    def defer(self, item: ItemT) -> None:
+        """Forward an item with the next other one, or after `DEFERRED_MAX_S`."""
+        if self._waiting or self._iteration_count or len(self._deferred) >= PER_ITERATION_MAX:
+            self.put(item)  # Another item is about to be committed anyway.
+            return
+        self._deferred.append(item)
+        if self._deferral is None:
+            loop = asyncio.get_running_loop()
+            self._deferral = loop.call_later(DEFERRED_MAX_S, self._send_deferred)
+
+    def end_delay(self) -> None:
+        """Forward the waiting items now, because a client can do nothing until their commit."""
+        if self._delay is not None:
+            self._delay.cancel()
+            self._on_delay_end()
+
     def drop(self) -> None:
         """Discard the pending items."""
         self._waiting.clear()
+        self._deferred.clear()
+
+    def _send_deferred(self) -> None:
+        assert self._deferral is not None
+        self._deferral.cancel()
+        self._deferral = None
+        deferred = self._deferred
+        self._deferred = []
+        for item in deferred:
+            self._forward(item)
 
     def _send(self, item: ItemT) -> None:
+        if self._deferral is not None:
+            self._send_deferred()
         if not self._iteration_count:
             asyncio.get_running_loop().call_soon(self._on_iteration_end)
         self._iteration_count += 1
@@ -502,12 +540,19 @@ class Leadership:
         self._handler.close_all()
 
     def _perform(self, effect: LeaderEffect) -> None:
-        if isinstance(effect, Propose):
-            assert self.leader is not None
-            self._batcher.put((self.leader, effect))
-        else:
+        if not isinstance(effect, Propose):
             assert self._handler is not None
             self._handler.perform(effect)
+            return
+        assert self.leader is not None
+        command = effect.entry.command
+        if isinstance(command, AcknowledgeStatusUpdate):
+            self._batcher.defer((self.leader, effect))
+            return
+        self._batcher.put((self.leader, effect))
+        if effect.correlation_id and isinstance(command, LaunchTask | LaunchGroup):
+            # An ACCEPT waits, and most frameworks make one call at a time.
+            self._batcher.end_delay()
 
     def _propose(self, proposal: tuple[ActiveLeader, Propose]) -> None:
         assert self._log is not None

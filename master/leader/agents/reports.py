@@ -143,6 +143,8 @@ def on_report_acknowledged(
         return []
     for earlier in task.reports[:-1]:
         state.frameworks.deliveries.remove(earlier.uuid)
+    if task.state.is_terminal:
+        state.frameworks.acknowledged[task.key] = event.uuid
     acknowledged = AcknowledgeStatusUpdate(
         stream.framework_id, event.task_id, event.uuid, covers_earlier=True
     )
@@ -153,6 +155,9 @@ def on_acknowledgement_decided(
     state: AgentSessions, command: AcknowledgeStatusUpdate, outcome: Outcome
 ) -> list[LeaderEffect]:
     """Stop resending the update, unless an overloaded log refused the acknowledgement."""
+    key = TaskKey(command.framework_id, command.task_id)
+    if state.frameworks.acknowledged.get(key) == command.uuid:
+        del state.frameworks.acknowledged[key]
     is_refused = isinstance(outcome, Refused) and outcome.reason is RefusalReason.OVERLOADED
     if not is_refused:
         state.frameworks.deliveries.remove(command.uuid)

@@ -67,6 +67,9 @@ def run_steps(state: Frameworks, accept: Accept, now_ms: int) -> list[LeaderEffe
     stream = state.subscribed(accept.stream_id)
     done = 0
     while accept.steps and stream is not None:
+        if _reuses_acknowledged_id(state, framework_id, accept.steps[0]):
+            _pause(state, accept, effects, now_ms)
+            return effects
         step = fill_in_principal(state.registry, accept, accept.steps.popleft())
         is_killed = _forget(state, framework_id, step)
         if isinstance(step, InvalidOperation):
@@ -105,13 +108,25 @@ def run_steps(state: Frameworks, accept: Accept, now_ms: int) -> list[LeaderEffe
         else:
             done += max(1, len(ids_of(step)))
         if done >= STEPS_MAX and accept.steps:
-            if not _wait_for_last(state, accept, effects):
-                state.paused_accepts.append(_wait(state, accept))
-                state.schedule_by(PeriodicTask.RESUME_ACCEPTS, now_ms, now_ms)
+            _pause(state, accept, effects, now_ms)
             return effects
     if accept.request and _wait_for_last(state, accept, effects):
         return effects
     return effects + _finish(state, accept, now_ms)
+
+
+def _reuses_acknowledged_id(state: Frameworks, framework_id: FrameworkId, step: Step) -> bool:
+    """Return whether a launch names a task that the framework is done with, but the log is not."""
+    if not state.acknowledged or isinstance(step, Operation | InvalidOperation):
+        return False
+    return any(TaskKey(framework_id, task_id) in state.acknowledged for task_id in ids_of(step))
+
+
+def _pause(state: Frameworks, accept: Accept, effects: list[LeaderEffect], now_ms: int) -> None:
+    """Continue after the last proposal, or without one in a later event loop iteration."""
+    if not _wait_for_last(state, accept, effects):
+        state.paused_accepts.append(_wait(state, accept))
+        state.schedule_by(PeriodicTask.RESUME_ACCEPTS, now_ms, now_ms)
 
 
 def _wait_for_last(state: Frameworks, accept: Accept, effects: list[LeaderEffect]) -> bool:

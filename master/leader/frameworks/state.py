@@ -77,6 +77,7 @@ class Frameworks(LeaderContext):
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         paused_accepts: The ids of those that only wait for a later event loop iteration.
         accepted: The tasks of queued launches, and whether each should be killed instead.
+        acknowledged: The uuid of each terminal update whose acknowledgement is yet to be decided.
         deliveries: The unacknowledged status updates.
         operation_deliveries: The unacknowledged operation results.
         retiring: The tasks of removed frameworks that must still be killed or forgotten.
@@ -96,6 +97,7 @@ class Frameworks(LeaderContext):
     accepts: dict[int, Accept] = field(default_factory=dict)
     paused_accepts: deque[int] = field(default_factory=deque)
     accepted: dict[TaskKey, bool] = field(default_factory=dict)
+    acknowledged: dict[TaskKey, bytes] = field(default_factory=dict)
     deliveries: Deliveries[TaskKey] = field(default_factory=Deliveries)
     operation_deliveries: Deliveries[OperationKey] = field(default_factory=Deliveries)
     retiring: dict[FrameworkId, deque[TaskId]] = field(default_factory=dict)

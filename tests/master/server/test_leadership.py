@@ -10,11 +10,17 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from tests.harness.leader.led_cluster import STREAM, a_cluster_with_agent_and_framework
+from tests.harness.leader.led_cluster import (
+    FRAMEWORK,
+    STREAM,
+    TASK,
+    a_cluster_with_agent_and_framework,
+    a_task,
+)
 from tests.harness.replication.in_memory import InMemoryLog
 from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.master.leader.dispatch import Leader
-from trimast.master.leader.effects import LeaderEffect, RespondToOperator
+from trimast.master.leader.effects import LeaderEffect, RespondToOperator, propose
 from trimast.master.leader.events import (
     CommandDecided,
     CommandRequested,
@@ -29,6 +35,7 @@ from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
+from trimast.master.registry.frameworks.tasks import AcknowledgeStatusUpdate, LaunchTask
 from trimast.master.registry.job_commands.submission import SubmitJob
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.server import cluster_clock
@@ -511,5 +518,37 @@ def test_a_token_does_not_outlast_a_power_cut_of_all_masters(
         master.lead()
         tokens = registry.access.tokens.values()
         assert [token.ends_at_ms > clock.read() for token in tokens] == [False, True]
+
+    story(tell)
+
+
+def is_proposed_at_once(master: OneMaster, command: Command, correlation_id: int = 0) -> bool:
+    assert master.leadership.leader is not None
+    master.leadership._perform(propose(master.leadership.leader.state, command, 0, correlation_id))
+    return bool(master.pending)
+
+
+def test_the_launch_of_a_waiting_accept_is_proposed_despite_the_pause() -> None:
+    async def tell() -> None:
+        master = OneMaster()
+        master.lead()
+        master.ask(1)
+        master.run_pending()
+        await asyncio.sleep(0)  # The pause after that proposal begins.
+        launch = LaunchTask(FRAMEWORK, a_task())
+        assert not is_proposed_at_once(master, launch)
+        assert is_proposed_at_once(master, launch, correlation_id=1)
+
+    run_in_virtual_time(tell())
+
+
+def test_an_acknowledgement_is_committed_with_the_next_command() -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        acknowledgement = AcknowledgeStatusUpdate(FRAMEWORK, TASK, b"uuid")
+        assert not is_proposed_at_once(master, acknowledgement)
+        master.ask(1)
+        master.run_pending()
+        assert master.handler.commands == [acknowledgement, ConfirmQuorum()]
 
     story(tell)

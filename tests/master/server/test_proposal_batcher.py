@@ -5,7 +5,12 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 
 from tests.harness.virtual_time_loop import run_in_virtual_time
-from trimast.master.server.leadership import DELAY_MAX_S, PER_ITERATION_MAX, ProposalBatcher
+from trimast.master.server.leadership import (
+    DEFERRED_MAX_S,
+    DELAY_MAX_S,
+    PER_ITERATION_MAX,
+    ProposalBatcher,
+)
 
 
 class Receiver:
@@ -85,10 +90,56 @@ def test_many_items_are_passed_on_in_batches() -> None:
     story(tell)
 
 
+def test_deferred_items_go_with_the_next_other_item_and_do_not_lengthen_the_pause() -> None:
+    async def tell(receiver: Receiver) -> None:
+        for number in range(5):
+            receiver.pacing.defer(number)
+        await asyncio.sleep(0.005)
+        receiver.pacing.put(5)
+        await asyncio.sleep(0.002)
+        receiver.pacing.put(6)
+        assert receiver.went == [*((5, number) for number in range(6)), (7, 6)]
+
+    story(tell)
+
+
+def test_deferred_items_go_alone_if_no_other_item_follows() -> None:
+    async def tell(receiver: Receiver) -> None:
+        receiver.pacing.defer(0)
+        await asyncio.sleep(1)
+        assert receiver.went == [(round(DEFERRED_MAX_S * 1000), 0)]
+
+    story(tell)
+
+
+def test_many_deferred_items_are_passed_on_in_batches() -> None:
+    async def tell(receiver: Receiver) -> None:
+        for number in range(10 * PER_ITERATION_MAX):
+            receiver.pacing.defer(number)
+        await asyncio.sleep(1)
+        assert [item for _, item in receiver.went] == list(range(10 * PER_ITERATION_MAX))
+        assert max(Counter(at_ms for at_ms, _ in receiver.went).values()) <= 2 * PER_ITERATION_MAX
+
+    story(tell)
+
+
+def test_the_pause_can_be_ended() -> None:
+    async def tell(receiver: Receiver) -> None:
+        for number in range(5):
+            receiver.pacing.put(number)
+        await asyncio.sleep(0)
+        receiver.pacing.put(5)
+        receiver.pacing.end_delay()
+        assert receiver.went == [(0, number) for number in range(6)]
+
+    story(tell)
+
+
 def test_waiting_items_can_be_discarded() -> None:
     async def tell(receiver: Receiver) -> None:
         receiver.pacing.put(0)
         await asyncio.sleep(0)
+        receiver.pacing.defer(3)
         receiver.pacing.put(1)
         receiver.pacing.drop()
         await asyncio.sleep(1)

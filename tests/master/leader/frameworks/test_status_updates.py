@@ -7,11 +7,14 @@ from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     SETTINGS,
+    STREAM,
     TASK,
     a_cluster_with_agent_and_framework,
     a_report,
+    a_task,
     updates_in,
 )
+from trimast.master.leader.events import ReportAcknowledged
 from trimast.master.leader.frameworks.deliveries import Delivery
 from trimast.master.leader.frameworks.status_updates import (
     announce_tasks,
@@ -43,6 +46,21 @@ def test_new_reports_are_sent_once_a_returning_framework_has_caught_up() -> None
     cluster.framework_subscribes(stream_id=StreamId(2))
     finished = a_report(TaskState.FINISHED, 2, fence=fence)
     assert updates_in(cluster.report(finished)) == [finished]
+
+
+def test_a_task_id_can_be_reused_before_the_last_acknowledgement_is_committed() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    finished = a_report(TaskState.FINISHED, 2, fence=fence)
+    cluster.report(finished)
+    offer = cluster.next_offer()
+    cluster.holds_log = True
+    cluster.feed(ReportAcknowledged(STREAM, TASK, finished.uuid))
+    effects = cluster.accept(a_task(), offers=[offer.offer_id]) + cluster.wait(10)
+    effects += cluster.release_log() + cluster.wait(10)
+    assert updates_in(effects) == []
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence > fence
+    assert cluster.leader.state.frameworks.acknowledged == {}
 
 
 def test_a_finished_task_is_not_announced_with_its_agent() -> None:
