@@ -41,6 +41,7 @@ from trimast.agent.core.executors.calls import (
 from trimast.agent.core.executors.executor import Executor
 from trimast.agent.core.executors.launch import (
     on_executor_started,
+    on_shrink_due,
     on_volumes_linked,
     resize_executors,
 )
@@ -168,7 +169,7 @@ class Agent(Struct):
             effects += self._react(redirect_to_heir(self.state, held_exit), now_ms)
         effects += kill_broken_groups(self.state, self.stamps, now_ms)
         effects += watch_idle_executors(self.state, now_ms)
-        effects += resize_executors(self.state)
+        effects += resize_executors(self.state, now_ms)
         effects += continue_stopping(self.state, now_ms)
         set_delays(self.state, now_ms)
         return effects
@@ -332,6 +333,9 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
                 assert isinstance(timer.key, ExecutorKey)
                 executor = state.executors[timer.key]
                 effects += shut_down(state, executor, now_ms, reports_killed=True)
+            case TimerKind.EXECUTOR_SHRINK:
+                assert isinstance(timer.key, ExecutorKey)
+                on_shrink_due(state.executors[timer.key])
             case TimerKind.STOP | TimerKind.EXIT_HOLD:
                 pass  # `continue_stopping` and `release_exits` run after every event.
             case _:

@@ -191,6 +191,7 @@ class AgentState:
         unwritten: Batches of records that are not on disk yet, oldest first.
         held_reports: The reports that a busy agent writes after a short delay, by task.
         holds_terminal_report: True if a held report is terminal.
+        awaited_uuid: The report whose acknowledgement the reports of executors' tasks wait for.
         terminal_written_ms: When held terminal reports were last written.
         deferred: Records that nothing waits for. They are written with the next batch.
         excused: The job and number of the latest instances that failed for free on a full disk.
@@ -228,6 +229,7 @@ class AgentState:
     batch_id: int = 0
     held_reports: dict[TaskKey, HeldReports] = field(default_factory=dict)
     holds_terminal_report: bool = False
+    awaited_uuid: bytes = b""
     terminal_written_ms: int = -1_000_000
     deferred: list[Record] = field(default_factory=list)
     timers: Timers = field(default_factory=Timers)

@@ -25,6 +25,7 @@ class TimerKind(StrEnum):
     EXECUTOR_SUBSCRIPTION = "executor_silent"
     EXECUTOR_KILL = "executor_kill"
     EXECUTOR_IDLE = "executor_idle"
+    EXECUTOR_SHRINK = "executor_shrink"
 
 
 class Timer(NamedTuple):

@@ -5,8 +5,9 @@ from msgspec import Struct, field
 from trimast.agent.core.tasks.task import Kill, Phase
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
+from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
-from trimast.model.task import ExecutorInfo
+from trimast.model.task import ExecutorInfo, Limits
 from trimast.model.value import Value
 
 
@@ -42,6 +43,7 @@ class Executor(Struct):
         is_recovered: True if it predates an agent restart and has not subscribed since.
         ending: Set once it was asked to shut down.
         needs_resize: True if its tasks have changed since its limits were set.
+        granted: The resources and limits that were last set, or None to set them in any case.
         failure_reason: Why the agent killed it, for the reports about its tasks.
     """
 
@@ -54,6 +56,7 @@ class Executor(Struct):
     was_subscribed: bool = False
     is_recovered: bool = False
     needs_resize: bool = True
+    granted: tuple[Resources, Limits] | None = None
     ending: Kill | None = None
     failure_reason: StatusReason | None = None
     pid: int = 0

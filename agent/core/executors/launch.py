@@ -1,6 +1,7 @@
 """Starts executors, delivers tasks to them, and adjusts their resource limits."""
 
 from collections.abc import Iterator
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -38,6 +39,9 @@ from trimast.model.resources import NOTHING, Resources, total_of
 from trimast.model.status_update import StatusReason
 from trimast.model.task import LIMITED_RESOURCES, Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
+
+SHRINK_DELAY_MS: Final = 1_000
+"""How long an executor keeps the resources of finished tasks, which its next tasks often need."""
 
 
 def assign_executor(
@@ -263,7 +267,7 @@ def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -
     )
 
 
-def resize_executors(state: AgentState) -> list[AgentEffect]:
+def resize_executors(state: AgentState, now_ms: int) -> list[AgentEffect]:
     """Update the limits of executors whose tasks have changed.
 
     This is called after every event, so that limits grow before an executor gets a new task.
@@ -272,11 +276,29 @@ def resize_executors(state: AgentState) -> list[AgentEffect]:
     for executor in state.executors.values():
         # If it is starting or recovering, its limits are set once it runs.
         if executor.needs_resize and executor.phase is Phase.RUNNING:
-            executor.needs_resize = False
-            share = share_of(state, executor)
-            limits = limits_of(state, executor)
-            effects.append(ResizeProcess(executor.key.process_key, executor.fence, share, limits))
+            effects += _resize(state, executor, now_ms)
     return effects
+
+
+def _resize(state: AgentState, executor: Executor, now_ms: int) -> list[AgentEffect]:
+    executor.needs_resize = False
+    share = share_of(state, executor)
+    limits = limits_of(state, executor)
+    if executor.granted is not None:
+        granted_share, granted_limits = executor.granted
+        if granted_limits == limits and granted_share.covers(share):
+            timer = Timer(TimerKind.EXECUTOR_SHRINK, executor.key)
+            if not state.timers.is_set(timer):
+                state.timers.set(timer, now_ms + SHRINK_DELAY_MS)
+            return []
+    executor.granted = share, limits
+    return [ResizeProcess(executor.key.process_key, executor.fence, share, limits)]
+
+
+def on_shrink_due(executor: Executor) -> None:
+    """Have `resize_executors` take the resources of finished tasks from an executor."""
+    executor.granted = None
+    executor.needs_resize = True
 
 
 def share_of(state: AgentState, executor: Executor) -> Resources:

@@ -145,7 +145,12 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
     fence = executor.fence
     del state.executors[key]
     state.completed.add_executor(executor)
-    kinds = (TimerKind.EXECUTOR_SUBSCRIPTION, TimerKind.EXECUTOR_KILL, TimerKind.EXECUTOR_IDLE)
+    kinds = (
+        TimerKind.EXECUTOR_SUBSCRIPTION,
+        TimerKind.EXECUTOR_KILL,
+        TimerKind.EXECUTOR_IDLE,
+        TimerKind.EXECUTOR_SHRINK,
+    )
     for kind in kinds:
         state.timers.cancel(Timer(kind, key))
     effects: list[AgentEffect] = []

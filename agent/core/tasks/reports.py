@@ -227,6 +227,8 @@ def on_reports_acknowledged(
         # If this record is lost, the report is sent and acknowledged once more.
         state.deferred.append(ReportsAcknowledged(tuple(acknowledged)))
         effects.append(LogReportsAcknowledged(len(acknowledged)))
+    if state.awaited_uuid in acknowledged:
+        effects += _write_for_executors(state)
     if heirs:
         effects += send_ready(state, filter(None, map(state.tasks.get, heirs)), now_ms)
     return effects
@@ -320,6 +322,8 @@ def _schedule_resend(state: AgentState, task: Task, now_ms: int) -> None:
 # * Reports of job instances are always delayed like that, and only the newest is written, because
 #   no framework waits for each one. A terminal report is written immediately, because the
 #   instance's cores are idle until a master knows, unless others were written in the last 20 ms.
+# * A few reports about the tasks of custom executors are written at once. Further ones wait until
+#   the masters have acknowledged the previous batch, or for the next round.
 # * The acknowledgement of a report is written with the next batch, or a second later.
 
 STARTING_DELAY_MS: Final = 50
@@ -329,6 +333,8 @@ ROUND_MS: Final = 20
 ROUNDS_MAX: Final = 2
 BUSY_REPORTS: Final = 16
 """An agent is busy while more reports than this are not acknowledged by a master."""
+PIPELINED_REPORTS: Final = 4
+"""Up to this many unacknowledged reports, those of executors do not wait for each other."""
 ACK_DELAY_MS: Final = 1_000
 
 
@@ -339,17 +345,34 @@ def write_report(state: AgentState, task: Task, *records: Record) -> list[AgentE
     Otherwise it could be written and sent out of order.
     """
     reported = ReportsWritten(task.key, task.fence, task.stream.newest)
+    is_of_executor = task.metadata.executor_id is not None
     held = state.held_reports.get(task.key)
     if held is None:
-        if not _is_busy(state) and task.key.framework_id != JOBS:
+        if not (is_of_executor or _is_busy(state)) and task.key.framework_id != JOBS:
             return [write(state, records, [reported])]
         held = state.held_reports[task.key] = HeldReports()
     held.records += records
     held.consequences.append(reported)
-    if task.state.is_terminal:
+    if is_of_executor:
+        held.rounds = ROUNDS_MAX
+        if len(state.by_uuid) <= PIPELINED_REPORTS or state.awaited_uuid not in state.by_uuid:
+            return _write_for_executors(state)
+    elif task.state.is_terminal:
         held.rounds = ROUNDS_MAX
         state.holds_terminal_report = True
     return []
+
+
+def _write_for_executors(state: AgentState) -> list[AgentEffect]:
+    """Write the held reports about the tasks of custom executors."""
+    held_tasks = (state.tasks[key] for key in state.held_reports)
+    tasks = [task for task in held_tasks if task.metadata.executor_id is not None]
+    if not tasks:
+        return []
+    for task in tasks:
+        if task.state is not TaskState.STARTING:  # That report may not be sent for a while.
+            state.awaited_uuid = task.stream.unacknowledged[-1].uuid
+    return _write_held(state, [task.key for task in tasks])
 
 
 def announce_exit(state: AgentState, stamps: Stamps, task: Task) -> list[AgentEffect]:

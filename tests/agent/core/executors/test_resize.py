@@ -26,12 +26,13 @@ from tests.harness.agent.one_executor import (
 )
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import ResizeProcess, SendToExecutor, StartProcess
-from trimast.agent.core.events import MemoryExceeded, ProcessExited, RunTasks
+from trimast.agent.core.events import DeadlinePassed, MemoryExceeded, ProcessExited, RunTasks
 from trimast.agent.core.executor_messages import Launch
+from trimast.agent.core.executors.launch import SHRINK_DELAY_MS
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import RunTask
-from trimast.model.ids import TaskKey
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task import Limits
@@ -66,10 +67,18 @@ def test_the_limits_grow_before_a_new_task_and_shrink_after_it_exits() -> None:
     then = on_disk(agent)
     assert (of_type(then, ResizeProcess), len(of_type(then, SendToExecutor))) == ([], 1)
     assert isinstance(of_type(then, SendToExecutor)[0].message, Launch)  # type: ignore[union-attr]
-    ended = reports(agent, 9, TaskState.FINISHED)
-    assert of_type(ended, ResizeProcess) == [
+    assert of_type(reports(agent, 9, TaskState.FINISHED), ResizeProcess) == []
+    assert of_type(agent.handle(DeadlinePassed(), SHRINK_DELAY_MS), ResizeProcess) == [
         ResizeProcess(EXECUTOR.process_key, FENCE, cpus(150), ())
     ]
+
+
+def test_a_task_that_replaces_a_finished_one_causes_no_resize() -> None:
+    agent = agent_with_executor()
+    said(agent, run_by(OTHER, fence=8))
+    effects = reports(agent, 9, TaskState.FINISHED)
+    effects += said(agent, run_by(KEY._replace(task_id=TaskId("third")), fence=9))
+    assert of_type(effects, ResizeProcess) == []
 
 
 @pytest.mark.parametrize(
