@@ -34,6 +34,8 @@ class ExecutorStream:
 
     async def take(self, timeout_s: float) -> ExecutorMessage | None:
         """Return the next message, or None at the end of the stream. Raises TimeoutError."""
+        if not self._queue.empty():
+            return self._queue.get_nowait()  # A timer would cost more than the message.
         return await asyncio.wait_for(self._queue.get(), timeout_s)
 
 

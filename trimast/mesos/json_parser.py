@@ -62,7 +62,7 @@ def _parse(data: bytes) -> dict[str, Any]:
         raise BadMessage(f"Failed to parse body into JSON: it has more than {VALUES_MAX} values")
     try:
         # `json.loads` would also guess other encodings, and accept a byte order mark.
-        value = json.loads(data.decode("utf-8"), parse_constant=_refuse_constant)
+        value = _DECODER.decode(data.decode("utf-8"))
     except RecursionError:
         raise BadMessage("Failed to parse body into JSON: it is nested too deeply") from None
     except ValueError as error:
@@ -74,6 +74,9 @@ def _parse(data: bytes) -> dict[str, Any]:
 
 def _refuse_constant(name: str) -> None:
     raise ValueError(f"{name} is not JSON")
+
+
+_DECODER: Final = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
 def _fill(message: Any, value: dict[str, Any], depth: int) -> None:
