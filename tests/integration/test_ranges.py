@@ -139,7 +139,7 @@ def test_a_member_whose_upload_fails_is_the_only_failure(cluster: JoinedCluster)
     ledger = submit(
         cluster, "upload", script, results=f"file://{cluster.directory}/store", retries=0
     )
-    assert eventually(lambda: list(cluster.directory.glob("store/dev/upload.*")))
+    assert eventually(lambda: any(cluster.directory.glob("store/dev/upload.*")))
     [directory] = cluster.directory.glob("store/dev/upload.*")
     (directory / "450").symlink_to("elsewhere")
     gate.touch()

@@ -242,6 +242,7 @@ class AgentActor:
 
     def _cut(self, order: fx.CutRange) -> None:
         settlement = self.processes.runners[order.key, order.fence].cut()
+        assert settlement.result is not None
         uploads = []
         for plan in order.plans[: len(settlement.result.runs)]:
             is_failing = self.world.now_ms < self.store_fails_until_ms

@@ -108,8 +108,10 @@ def test_a_spool_is_not_believed_after_a_reboot() -> None:
 def test_an_heir_stores_its_own_outputs_in_its_own_directory() -> None:
     agent = agent_with_range(PLAN)
     [order] = of_type(feed(agent, ev.ProcessExited(FIRST, 7, 0, None)), fx.CutRange)
+    assert isinstance(order, fx.CutRange)
     assert [plan.outputs for plan in order.plans] == [("0.txt",), ("1.txt",), ("0.txt",)]
     [upload] = of_type(settle(agent), fx.UploadResults)
+    assert isinstance(upload, fx.UploadResults)
     assert (upload.key, upload.plan) == (HEIR, order.plans[1])
     assert upload.plan.prefix == "ann/job.1.2/1/0"
 
@@ -121,4 +123,6 @@ def test_a_store_that_hangs_is_named_and_delays_a_kill_only_for_a_while() -> Non
     assert of_type(said(agent, ev.KillTasks((KillTask(*FIRST, grace_ms=0),))), fx.LimitUpload)
     feed(agent, ev.RangeCut(FIRST, 7, WITH_HEIR, (ev.UploadEnded(FIRST, 7, "it was stopped"),)))
     on_disk(agent)
-    assert last_report(agent, FIRST).range_result.runs[0].state is TaskState.LOST
+    result = last_report(agent, FIRST).range_result
+    assert result is not None
+    assert result.runs[0].state is TaskState.LOST

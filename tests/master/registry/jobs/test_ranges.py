@@ -91,7 +91,7 @@ def test_a_member_whose_results_are_not_stored_fails_alone() -> None:
     failed = MemberRun(5, 10, upload=Upload.FAILED, state=TaskState.FAILED, message="it is full")
     lost = replace(failed, state=TaskState.LOST)
     outcome = report(told, "job.0.0", range_result=RangeResult((failed, stored, failed, lost)))
-    records = [told.state.jobs.attempts.latest(JOB, number) for number in range(4)]
+    records = [record for n in range(4) if (record := told.state.jobs.attempts.latest(JOB, n))]
     assert [record.is_stored for record in records] == [False, True, False, False]
     assert [record.has_own_failure for record in records] == [True, False, True, False]
     assert (records[2].message, job_of(told).done) == ("it is full", 1)
