@@ -185,14 +185,12 @@ def _find_program(order: StartTask) -> str:
         return order.program
     directories = order.environment.get("PATH", os.defpath).split(":")
     paths = [f"{directory or '.'}/{order.program}" for directory in directories]
-    existing = ""
-    for path in filter(os.path.exists, paths):
+    for path in paths:
         if os.access(path, os.X_OK) and os.path.isfile(path):
             return path
-        existing = existing or path
-    if not existing:
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
-    return existing
+    for path in filter(os.path.exists, paths):
+        return path
+    raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
 
 
 def reset_signals() -> None:

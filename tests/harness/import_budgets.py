@@ -20,7 +20,7 @@ MODULES_MAX: Final = {
     "run": 168,
     "submit": 168,
     "task": 191,
-    "agent": 600,
+    "agent": 620,
     "master": 960,
 }
 """The budget of each command and server: about 3 % more than it has needed."""

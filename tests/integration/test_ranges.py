@@ -148,7 +148,7 @@ def test_a_member_whose_upload_fails_is_the_only_failure(cluster: JoinedCluster)
     [failure] = [row for row in rows if row["is_failure"]]
     assert (failure["number"], failure["is_stored"]) == (450, False)
     assert "could not be uploaded" in failure["message"]
-    assert "out 450" in cluster.run("logs", "upload.450", user="dev", code=1)
+    assert "out 450" in cluster.run("logs", "upload.450", "--partial", user="dev")
 
 
 def test_an_input_among_the_outputs_is_a_result_of_each_instance(cluster: JoinedCluster) -> None:
