@@ -42,7 +42,7 @@ from trimast.master.leader.scheduler import feasibility, queue_updates, starts
 from trimast.master.leader.scheduler import state as scheduler
 from trimast.master.leader.scheduler.forecast import AgentForecast
 from trimast.master.leader.scheduler.memory.reservations import Reservation
-from trimast.master.leader.state import LeaderState
+from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.registry.job_commands import reports
 from trimast.master.registry.job_commands.submission import JobAction
 from trimast.master.registry.jobs import lifecycle, volumes
@@ -184,9 +184,9 @@ def queue_unschedulable_jobs(patch: pytest.MonkeyPatch) -> None:
 
 
 def deal_agents_to_roles(patch: pytest.MonkeyPatch) -> None:
-    def dealt(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
-        agents = feasibility.candidate_agents(state.jobs, job)
-        roles = len(state.jobs.queue.roles)
+    def dealt(state: JobScheduler, job: JobInfo) -> Iterator[AgentId]:
+        agents = feasibility.candidate_agents(state, job)
+        roles = len(state.queue.roles)
         return islice(agents, 0, None, roles if job.policy.strategy is Strategy.SPREAD else 1)
 
     patch.setattr(starts, "candidate_agents", dealt)
