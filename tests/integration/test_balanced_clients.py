@@ -66,7 +66,8 @@ def test_two_users_work_through_a_balancer_during_a_failover(
             "submit", "--name", "sleeper", "--cpus", "0.1", "--", "sleep", "600", user="ann"
         )
         for _ in range(3):  # Each command reaches another master.
-            assert "bob" in cluster.run("job", "cancel", "ann/sleeper", user="bob", code=1)
+            refusal = cluster.run("job", "cancel", "ann/sleeper", user="bob", code=1)
+            assert "belongs to ann" in refusal
         assert cluster.python(PROGRAM, user="bob") == "[1, 2]\n"
 
         cluster.kill(leader)

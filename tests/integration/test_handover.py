@@ -73,7 +73,7 @@ def test_the_new_owner_takes_over_although_machines_fail(cluster: JoinedCluster)
     wait_for_output(cluster, "bob", "db", "key dev v1")
     assert "bob" in cluster.run("logs", "db", user="dev", code=1)
     assert "bob" in cluster.run("job", "scale", "db", "2", user="dev", code=1)
-    for user, error in (("dev", "that of bob"), ("bob", "trimast job restart")):
+    for user, error in (("dev", "belongs to bob"), ("bob", "trimast job restart")):
         with cluster.begin("task", "exec", "db.0", "--", "true", user=user) as process:
             assert error in process.communicate()[1]
 

@@ -106,7 +106,7 @@ def leave_tokens(_):
         (cache / "hub").mkdir(parents=True, exist_ok=True)
         (cache / "hub/token").write_text("marker")
     Path("kept").touch()
-    assert not Path(".env").exists()
+    assert not Path(".env").stat().st_size
     name = subprocess.check_output("whoami", text=True).strip()
     return name, sys.prefix, os.environ["XDG_CACHE_HOME"]
 

@@ -93,7 +93,7 @@ def test_an_agent_that_was_off_returns_by_a_name_that_came_later(cluster: Joined
         cluster.set_up("join", cluster.token("master"))
         assert eventually(lambda: has_spare(cluster))
         without = ("health", "--quorum", "--without", f"m{number}")
-        assert "still votes" in cluster.run(*without, "--wait", "0", code=1)
+        assert "still a voter" in cluster.run(*without, "--wait", "0", code=1)
         if number == 1:
             removal = json.loads(cluster.run("master", "remove", "m1", "--json"))
             assert removal["members"] == ["m2", "m3", "m4"]

@@ -82,7 +82,7 @@ def test_with_amd_the_gpu_of_a_task_of_srun_is_the_first_for_hip() -> None:
         ("srun -N2 true", "can use 1"),
         ("srun -n3 true", "needs 3 CPUs"),
         ("srun --gres=gpu:1 true", "needs 1 GPUs"),
-        ("srun --multi-prog x", "--multi-prog"),
+        ("option=--multi-prog; srun $option x", "--multi-prog"),
         ("srun --export=NONE true", "use env"),
         ("scontrol show hostnames 'n[1-2]'", "ranges are not supported"),
         ("sbatch next.slurm", "trimast submit"),
