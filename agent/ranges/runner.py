@@ -54,10 +54,6 @@ _STREAMS: Final = {1: b"./stdout", 2: b"./stderr"}
 _TMP: Final = b"./.tmp/"
 _IPC_TABLES: Final = ("/proc/sysvipc/shm", "/proc/sysvipc/sem", "/proc/sysvipc/msg")
 _DEFAULT_PATH: Final = os.fsencode(os.defpath)
-_HELD_US: Final = 10_000
-_HELD_BYTES: Final = 16 * 1024
-"""A member's output stays in memory within these limits, since to write and truncate a file costs
-a fifth of a short member."""
 _PIPE_BYTES: Final = 1024 * 1024
 _SET_DUMPABLE: Final = 4
 _SET_NAME: Final = 15
@@ -164,9 +160,8 @@ def _read(file: int | None) -> bytes:
     return b"" if file is None else os.pread(file, 16 * 1024, 0)
 
 
-def encode_files(written: Tree, held: dict[int, bytes]) -> bytes:
-    """Return the files of a record, with the output that they lack. Raises Unusual, OSError."""
-    endings = {_STREAMS[stream]: data for stream, data in held.items()}
+def encode_files(written: Tree) -> bytes:
+    """Return the files of a record. Raises Unusual, OSError."""
     parts: list[bytes] = []
     room = RESULT_BYTES_MAX
     for path, info in written.items():
@@ -176,8 +171,7 @@ def encode_files(written: Tree, held: dict[int, bytes]) -> bytes:
         if stat.S_ISLNK(info.st_mode):
             data = os.readlink(path)
         elif stat.S_ISREG(info.st_mode):
-            ending = endings.get(path, b"")
-            if info.st_size + len(ending) > FILE_BYTES_MAX or info.st_nlink > 1:
+            if info.st_size > FILE_BYTES_MAX or info.st_nlink > 1:
                 raise Unusual
             if info.st_size:
                 file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
@@ -185,7 +179,6 @@ def encode_files(written: Tree, held: dict[int, bytes]) -> bytes:
                 os.close(file)
             if len(data) != info.st_size:
                 raise Unusual
-            data += ending
         elif not stat.S_ISDIR(info.st_mode):
             continue
         name = path.removeprefix(b"./")
@@ -214,7 +207,6 @@ class Children:
     Attributes:
         cpu_us, peak_kib: The figures of the latest member.
         has_leftovers: Whether a process of that member is still running.
-        held: Its output that is not in the sandbox, by stream.
     """
 
     def __init__(self, stdin: bytes) -> None:
@@ -224,7 +216,6 @@ class Children:
         self.cpu_us = 0
         self.peak_kib = 0
         self.has_leftovers = False
-        self.held: dict[int, bytes] = {}
         # A signal that is meant for a member must not end the runner. It is pending instead.
         signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals() - {signal.SIGCHLD})
         signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
@@ -257,14 +248,8 @@ class Children:
         code = self._wait(pid, sources)
         for source in sources:
             os.close(source)
-        return self.finish(code) if self._has_lost_output else code
-
-    def finish(self, code: int) -> int:
-        """Complete the streams of a member that keeps the sandbox, and return its final code."""
-        self._write_held()
         if self._has_lost_output:
             self._write(2, b"trimast: the output is incomplete\n")
-            self._has_lost_output = False
             return code or 1
         return code
 
@@ -273,12 +258,9 @@ class Children:
         for file in (self._woken, *sources):
             poll.register(file, select.POLLIN)
         unclosed = set(sources)
-        due_us = read_clock_us() + _HELD_US
 
         def copy(timeout_ms: int | None) -> bool:
             """Copy what is ready, and return whether a child may have exited."""
-            if self.held and timeout_ms is None:
-                timeout_ms = _HELD_US // 1000
             ready = [file for file, _ in poll.poll(timeout_ms)]
             for file in ready:
                 data = os.read(file, _PIPE_BYTES)
@@ -286,9 +268,7 @@ class Children:
                     poll.unregister(file)
                     unclosed.remove(file)
                 elif file in sources:
-                    self.held[sources[file]] = self.held.get(sources[file], b"") + data
-            if read_clock_us() > due_us or sum(map(len, self.held.values())) > _HELD_BYTES:
-                self._write_held()
+                    self._write(sources[file], data)
             return self._woken in ready
 
         code = None
@@ -317,10 +297,6 @@ class Children:
             self.peak_kib = max(self.peak_kib, usage.ru_maxrss)
             if child == pid:
                 code = os.waitstatus_to_exitcode(status)
-
-    def _write_held(self) -> None:
-        while self.held:
-            self._write(*self.held.popitem())
 
     def _write(self, stream: int, data: bytes) -> None:
         try:
@@ -431,19 +407,18 @@ def run_range(
         ended_us = read_clock_us()
         # A program may exit with 0 after a signal, without having finished its work.
         if code or workspace is None or children.has_leftovers or signal.sigpending():
-            _exit_like(libc, children.finish(code))
+            _exit_like(libc, code)
         try:
             written = workspace.list_written()
-            files = encode_files(written, children.held)
+            files = encode_files(written)
             if not spool.append(SUCCEEDED, ended_us, files, children.cpu_us, children.peak_kib):
                 break
-            children.held.clear()
             if ended_us >= end_us or spool.size_bytes >= SPOOL_BYTES_MAX:
                 break
             delete_written(written)
         except Unusual, OSError, RecursionError:
             break
-    os._exit(children.finish(0))
+    os._exit(0)
 
 
 def _exit_like(libc: ctypes.CDLL, code: int) -> NoReturn:

@@ -131,11 +131,3 @@ def test_a_runner_cannot_report_more_members_than_it_has() -> None:
     assert len(parse_records(start + end[:-1] + bytes(1), 1)) == 1
     with pytest.raises(BadSpool):
         parse_records(start + end + start, 1)
-
-
-@pytest.mark.parametrize("pause", ["", "sleep 0.05;", "head -c 20000 /dev/zero >&2;"])
-@pytest.mark.parametrize("ending", ["exit 3", "chmod 0 input", "kill -9 $$"])
-def test_output_is_whole_whether_or_not_it_was_held(sandbox: Path, pause: str, ending: str) -> None:
-    _, results, has_heir = run(sandbox, f"echo a$N; {pause} echo b$N; [ $N = 0 ] || {ending}")
-    assert ([result[b"stdout"] for result in results], has_heir) == ([b"a0\nb0\n"], True)
-    assert (sandbox / "stdout").read_text() == "a1\nb1\n"
