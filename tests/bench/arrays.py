@@ -8,6 +8,7 @@ build and peer, in alternating order. The time lasts from the submission to the 
 
 import argparse
 import json
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -19,7 +20,6 @@ from tests.bench import hyperqueue
 from tests.bench.build_cluster import BuildCluster, CpuMeter, cluster_of
 from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.spread import Median
-from tests.bench.tasks import xargs_s
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
 
@@ -68,7 +68,8 @@ print(json.dumps({"seconds": seconds}))
 """
 _FRAMEWORK: Final = """
 import asyncio, json, sys, time
-from tests.bench.tasks import AsFastAsOffered, SchedulerDriver
+from tests.bench.tasks import AsFastAsOffered
+from trimast.framework import SchedulerDriver
 _, count, _ = json.loads(sys.argv[1])
 scheduler = AsFastAsOffered(count)
 began_s = time.perf_counter()
@@ -157,7 +158,13 @@ def run_on_hyperqueue(directory: Path, case: Case) -> Sample:
 
 
 def run_on_xargs(directory: Path, case: Case) -> Sample:
-    return Sample(case.count / xargs_s(case.count, case.command, directory), {})
+    numbers = "\n".join(map(str, range(case.count)))
+    arguments = ["xargs", "-P2", "-I{}", *case.command]
+    began_s = time.perf_counter()
+    subprocess.run(
+        arguments, input=numbers, text=True, check=True, cwd=directory, stdout=subprocess.DEVNULL
+    )
+    return Sample(case.count / (time.perf_counter() - began_s), {})
 
 
 def compare(name: str, runs: dict[str, Callable[[], Sample]], rounds: int) -> None:
