@@ -188,9 +188,10 @@ def _find_program(order: StartTask) -> str:
     for path in paths:
         if os.access(path, os.X_OK) and os.path.isfile(path):
             return path
-    for path in filter(os.path.exists, paths):
-        return path
-    raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+    existing = next(filter(os.path.exists, paths), None)
+    if existing is None:
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+    return existing
 
 
 def reset_signals() -> None:

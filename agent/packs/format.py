@@ -252,3 +252,12 @@ def read_blob(file: int, row: Row, begin: int, end: int) -> Iterator[bytes]:
 def yield_zeros(count: int) -> Iterator[bytes]:
     for left in range(count, 0, -BLOCK_BYTES):
         yield _ZEROS[:left]
+
+
+def choose_kind(*, is_stored: bool, has_failed: bool) -> PackKind:
+    """Return the kind of pack for a finished attempt."""
+    if is_stored:
+        return PackKind.STORED
+    if has_failed:
+        return PackKind.FAILED
+    return PackKind.RESULTS

@@ -10,7 +10,7 @@ from typing import Final
 import structlog
 from msgspec import Struct, field
 
-from trimast.agent.packs.format import Entry, PackKind
+from trimast.agent.packs.format import Entry, PackKind, choose_kind
 from trimast.agent.packs.sandbox_sealer import SandboxSealer
 from trimast.agent.packs.store import PackStore
 from trimast.agent.packs.writer import PackWriter, SyncFailed
@@ -147,7 +147,8 @@ class Sealer:
             with suppress(OSError):
                 if not self._is_sealed_already(job, record):
                     # An attempt with a checkpoint is alone, since its successor replaces its files.
-                    key = (record.owner, _classify(record), record.checkpoint)
+                    kind = choose_kind(is_stored=record.is_stored, has_failed=record.has_failed)
+                    key = (record.owner, kind, record.checkpoint)
                     groups.setdefault(key, deque()).append(record)
         for (owner, kind, _), group in groups.items():
             while group:
@@ -223,11 +224,3 @@ def _is_due(record: SandboxRecord) -> bool:
     if record.has_partial_files:
         return False  # It was stopped for its size, and must not take further space.
     return record.stage is Stage.OPEN and record.is_finished and not record.is_forgotten
-
-
-def _classify(record: SandboxRecord) -> PackKind:
-    if record.is_stored:
-        return PackKind.STORED
-    if record.has_failed:
-        return PackKind.FAILED
-    return PackKind.RESULTS

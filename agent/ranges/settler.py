@@ -14,7 +14,7 @@ from trimast.agent.core.effects import CutRange, UploadResults
 from trimast.agent.core.events import RangeCut, UploadEnded
 from trimast.agent.core.tasks.checks import TICK_MS
 from trimast.agent.core.tasks.task import Settlement
-from trimast.agent.packs.format import Entry, PackKind
+from trimast.agent.packs.format import Entry, PackKind, choose_kind
 from trimast.agent.packs.store import PackStore
 from trimast.agent.ranges.members import Member, Selector
 from trimast.agent.ranges.runner import read_clock_us
@@ -158,9 +158,8 @@ def seal(
 def _classify(order: CutRange, upload: UploadEnded | None) -> PackKind:
     if upload is None:
         return PackKind.RESULTS
-    if order.plans[0].store and not upload.error:
-        return PackKind.STORED
-    return PackKind.FAILED if upload.error or upload.missing else PackKind.RESULTS
+    is_stored = bool(order.plans[0].store) and not upload.error
+    return choose_kind(is_stored=is_stored, has_failed=bool(upload.error or upload.missing))
 
 
 class _Timer:

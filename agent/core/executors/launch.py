@@ -41,7 +41,7 @@ from trimast.model.task import LIMITED_RESOURCES, Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 SHRINK_DELAY_MS: Final = 1_000
-"""How long an executor keeps the resources of finished tasks, which its next tasks often need."""
+"""Delay before an executor's limits are lowered. New tasks often raise them again."""
 
 
 def assign_executor(

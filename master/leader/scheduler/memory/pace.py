@@ -58,7 +58,8 @@ class Pace(Struct):
         if run_ms and run_ms <= (self.fastest_ms or run_ms):
             self.fastest_ms = run_ms
             if self.each_ms is None:
-                self.busy = max(min(cpu_ms / run_ms, 1.0) or 1.0, _FIRST_BUSY_MIN)
+                share = cpu_ms / run_ms if cpu_ms else 1.0  # 0 stands for unknown.
+                self.busy = min(max(share, _FIRST_BUSY_MIN), 1.0)
 
     def record_range(self, members: int, result: RangeResult) -> None:
         if not self.is_short:
